@@ -508,6 +508,14 @@ bugs! {
     OversizedBoundBursts = "oversized-bound-bursts",
     /// Seeded bug: a node drops its limit for a full queue when the other nodes have raised theirs.
     GrowthOfPeersEndsBound = "growth-of-peers-ends-bound",
+    /// Seeded bug: an endpoint that is never rejected leaves room for a path with errors of its own.
+    HealthyEndpointLeavesRoom = "healthy-endpoint-leaves-room",
+    /// Seeded bug: an endpoint keeps leaving room for a path that always fails.
+    BrokenPathGetsRoom = "broken-path-gets-room",
+    /// Seeded bug: after an outage, a backlog sends nothing until the long jobs of other paths have ended.
+    BacklogAwaitsLongGuests = "backlog-awaits-long-guests",
+    /// Seeded bug: an endpoint gives turns away because an outage has rejected all paths.
+    OutageTakenForCollisions = "outage-taken-for-collisions",
     /// Seeded bug: tenants with separate rate limits keep sharing one throttle.
     OwnLimitsShareThrottle = "own-limits-share-throttle",
     /// Seeded bug: a shared throttle holds all tenants to the lowest of their rate limits.

@@ -118,8 +118,9 @@ pub fn check_endpoint_in_a_cluster(case: &mut Case) -> Verdict {
     for _ in 0..RUNS {
         let workers = case.pick(&[10, 20]);
         let rejection = case.pick(&[Rejection::Unavailable, Rejection::TooManyRequests]);
-        let streams = streams(case, workers, rejection);
-        runs.add(case, streams, 3, Some(workers));
+        let [mut mailing, orders] = streams(case, workers, rejection);
+        mailing.paths = 2..3 + case.below(3);
+        runs.add(case, [mailing, orders], 3, Some(workers));
     }
 
     let (late, took) = (runs.percent_later_than(SECOND), runs.mailing_time);

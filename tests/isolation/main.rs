@@ -19,6 +19,7 @@ mod handover;
 mod host;
 mod listen_queue;
 mod long_jobs;
+mod miscounted_places;
 mod neighbours;
 mod own_limits;
 mod protection;
@@ -834,6 +835,34 @@ fn endpoint_leaves_places_for_other_nodes() {
 #[test]
 fn batches_with_their_own_workers_await_no_places() {
     check_seeds(1, counted_places::check_batches_with_their_own_workers);
+}
+
+#[test]
+fn failing_path_does_not_delay_the_tenants_of_an_endpoint() {
+    check_seeds(4, miscounted_places::check_tenants_beside_a_failing_path);
+}
+
+#[test]
+fn failing_path_takes_no_places_from_a_healthy_endpoint() {
+    check_seeds(4, miscounted_places::check_mailing_beside_a_failing_path);
+}
+
+#[test]
+fn broken_path_takes_no_places_from_an_endpoint_with_stray_errors() {
+    check_seeds(
+        2,
+        miscounted_places::check_stray_errors_beside_a_broken_path,
+    );
+}
+
+#[test]
+fn outage_does_not_make_a_backlog_wait_for_long_jobs() {
+    check_seeds(4, miscounted_places::check_outage_during_long_jobs);
+}
+
+#[test]
+fn outage_takes_no_turns_from_an_endpoint() {
+    check_seeds(4, miscounted_places::check_outage_at_an_endpoint_rate);
 }
 
 #[test]

@@ -289,6 +289,10 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::ThrottledMembersGoFirst
         | Bug::OneNodeKeepsListenQueue
         | Bug::QueueBoundOutgrowsNeighbours
+        | Bug::HealthyEndpointLeavesRoom
+        | Bug::BrokenPathGetsRoom
+        | Bug::BacklogAwaitsLongGuests
+        | Bug::OutageTakenForCollisions
         | Bug::GrowthOfPeersEndsBound
         | Bug::DrainedQueueTakenForRateLimit
         | Bug::BurstKillsTasksOfOtherPaths

@@ -214,7 +214,7 @@ impl Flows {
             {
                 origin.handover.need = need;
                 if grant == Grant::Place && self.gates.has_peers {
-                    origin.places.make_room_for_peers(now);
+                    origin.places.make_room_for_peers(Some(now), now);
                 }
             }
             if !self.reserve_for_guest(key, now) {

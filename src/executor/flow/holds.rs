@@ -199,6 +199,14 @@ impl Flows {
                 "the receiver seems to be full, so they pause for a moment while another path takes its turn".to_owned(),
                 "Give the receiver more workers.",
             ),
+            (GateKind::Guests, _) => (
+                "the receiver seems to be full, and other paths are using some of its places".to_owned(),
+                "Give the receiver more workers.",
+            ),
+            (GateKind::Room, _) => (
+                "the receiver has turned away this endpoint and other paths, so the endpoint leaves a fifth of its concurrency to them".to_owned(),
+                "Give the receiver more workers, or lower the limit with `horolog endpoint set --concurrency`.",
+            ),
             (GateKind::SuspectSlots, _) => (
                 format!(
                     "attempts like these have hung, so they get at most half of the {slots} slots"
@@ -262,6 +270,8 @@ fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
         | GateKind::Flood
         | GateKind::Connections
         | GateKind::ListenQueue
+        | GateKind::Guests
+        | GateKind::Room
         | GateKind::Trials
         | GateKind::Place
         | GateKind::Turn

@@ -83,6 +83,10 @@ pub(super) enum GateKind {
     Turn,
     /// The moment in which a busy path leaves such a place to another.
     Handover,
+    /// The places that other paths are using in a full receiver.
+    Guests,
+    /// The part of an endpoint's concurrency that it does not leave to other nodes.
+    Room,
     /// The origin's share of `callbacks.max_bytes`.
     Bytes,
     /// The origin's share of `callbacks.total`.

@@ -5,10 +5,14 @@ use std::time::Duration;
 use super::controller::Admission;
 use super::gates::{Gate, Scope};
 use super::key::GateKind;
+use super::places::MEMORY;
 use super::target_feedback::Signal;
 use super::trials::Occupancy;
 use super::{FlowKey, Flows};
 use crate::bugs::{self, Bug};
+
+/// An endpoint leaves this part of its concurrency to the guests of other nodes.
+const ROOM_DIVISOR: u32 = 5;
 
 /// Returns whether a path has at most half of its origin's deliveries in flight.
 pub(super) fn is_minor(path: &Scope, origin: &Scope) -> bool {
@@ -32,37 +36,34 @@ pub(super) fn shares_pool(path: &Scope, origin: &Scope, now: Duration) -> bool {
         && !bugs::on(Bug::GuestsGetNoPlaces)
 }
 
-/// Returns when a backlog may start a delivery, if that would take the place of a guest.
-fn backlog_admission(
-    key: &FlowKey,
-    path: &Scope,
-    origin: &Scope,
-    now: Duration,
-) -> Option<Admission> {
+/// Returns how much of its concurrency an endpoint may use while it leaves room for other nodes.
+fn concurrency_with_room(concurrency: u32) -> u32 {
+    (concurrency - concurrency.div_ceil(ROOM_DIVISOR)).max(1)
+}
+
+/// Returns the gate at which a backlog waits, if its next delivery would take the place of a guest.
+fn backlog_gate(key: &FlowKey, path: &Scope, origin: &Scope, now: Duration) -> Option<Gate> {
     let places = &origin.places;
     if path.controller.throttle.backlogs() == 0 {
         return None;
     }
 
-    // One node makes all the deliveries that count against an endpoint's limit.
-    if key.limited_endpoint.is_some()
-        && let Some(share) = places.backlog_share(now)
-        && path.in_flight >= share as usize
-        && !bugs::on(Bug::EndpointFillsPoolOfPeers)
-    {
-        return Some(Admission::AfterDelivery);
-    }
-
-    if places.has_guests()
+    // The count may be too low, and the guests may run for long, so the backlog keeps sending trials.
+    if let Some(guests_since) = places.guests_since()
         && places.are_taken_by(origin.in_flight, now)
-        && path.trials.are_rejected()
         && !bugs::on(Bug::BacklogIgnoresGuests)
+        && let Some(until) = path.trials.backlog_held_until(guests_since, now)
     {
-        return Some(Admission::AfterDelivery);
+        return Some(Gate {
+            id: key.path().gate(GateKind::Guests),
+            admission: Admission::At(until),
+        });
     }
 
-    let until = places.all_reserved_until(origin.in_flight, now)?;
-    Some(Admission::At(until))
+    Some(Gate {
+        id: key.origin().gate(GateKind::Handover),
+        admission: Admission::At(places.all_reserved_until(origin.in_flight, now)?),
+    })
 }
 
 impl Flows {
@@ -103,9 +104,26 @@ impl Flows {
             });
         }
 
-        Some(Gate {
-            id: key.origin().gate(GateKind::Handover),
-            admission: backlog_admission(key, path, origin, now)?,
+        self.room_gate(key, origin, now)
+            .or_else(|| backlog_gate(key, path, origin, now))
+    }
+
+    /// Returns the gate at which an endpoint leaves room for the guests of other nodes. One node makes all
+    /// the deliveries that count against its concurrency.
+    fn room_gate(&self, key: &FlowKey, origin: &Scope, now: Duration) -> Option<Gate> {
+        if !origin.places.has_room_for_peers(now) || bugs::on(Bug::EndpointFillsPoolOfPeers) {
+            return None;
+        }
+
+        let concurrency = concurrency_with_room(key.policy()?.concurrency?);
+        let endpoint = self.gates.scopes.get(&key.sender())?;
+
+        // If the endpoint has never met a full pool, the guests have errors of their own.
+        let shares_pool = endpoint.last_rejection.is_some_and(|at| now < at + MEMORY)
+            || bugs::on(Bug::HealthyEndpointLeavesRoom);
+        (shares_pool && endpoint.in_flight >= concurrency as usize).then(|| Gate {
+            id: key.sender().gate(GateKind::Room),
+            admission: Admission::AfterDelivery,
         })
     }
 
@@ -160,6 +178,12 @@ impl Flows {
         signal: Signal,
         now: Duration,
     ) -> bool {
+        if signal.is_rejection()
+            && let Some(sender) = self.gates.scopes.get_mut(&key.sender())
+        {
+            sender.last_rejection = Some(now);
+        }
+
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
             return false;
@@ -174,12 +198,24 @@ impl Flows {
         origin.places.record(others, signal, now);
 
         if self.gates.has_peers && signal.is_rejection() && shares_pool(path, origin, now) {
-            origin.places.make_room_for_peers(now);
+            let last_success = path.controller.last_success.map(|success| success.ended);
+            origin.places.make_room_for_peers(last_success, now);
         }
 
         signal == Signal::RateLimited
             && at_start.places.is_none()
             && is_guest(path, origin, now)
             && !bugs::on(Bug::FullPoolThrottlesGuests)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoint_leaves_a_fifth_of_its_concurrency_unless_that_is_one() {
+        let concurrencies = [1, 2, 5, 6, 10].map(concurrency_with_room);
+        assert_eq!(concurrencies, [1, 1, 4, 4, 8]);
     }
 }

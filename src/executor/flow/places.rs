@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use super::handover::OFFER_TIME;
 use super::target_feedback::Signal;
+use crate::bugs::{self, Bug};
 
 /// The number of places is forgotten after this long without a rejection.
-const MEMORY: Duration = Duration::from_secs(600);
-/// While it makes room for other nodes, a backlog may use this percentage of the places.
-const BACKLOG_PERCENT: u32 = 80;
-/// It does so for this long, and then finds out whether that is still needed. Each time that it is, the
+pub(super) const MEMORY: Duration = Duration::from_secs(600);
+/// An endpoint's node makes room for other nodes for this long, and then finds out whether that is still needed. Each time that it is, the
 /// period grows by the factor, up to the maximum.
 const ROOM_TIME: Duration = Duration::from_secs(30);
 const ROOM_TIME_FACTOR: u32 = 4;
@@ -25,11 +24,12 @@ pub(super) struct Places {
     known_until: Duration,
     /// The deliveries of guests that have been admitted to a place and are still in flight.
     guests: u32,
+    /// When their number last rose from zero.
+    guests_since: Duration,
     /// The places that have just become free and are kept for waiting guests.
     reserved: u32,
     reserved_until: Duration,
-    /// How many a backlog may use while it leaves the rest to the guests of other nodes.
-    backlog_share: u32,
+    /// The length and the end of the latest period with room for the guests of other nodes.
     room_time: Duration,
     room_until: Duration,
     /// When a guest was last admitted or turned away.
@@ -57,10 +57,17 @@ impl Places {
         }
     }
 
-    /// Leaves some places free, because the other nodes have no backlog that could hand any over. Their
-    /// requests then lower the count, so the backlog's share is fixed now.
-    pub fn make_room_for_peers(&mut self, now: Duration) {
-        if self.count(now).is_none() || self.backlog_share(now).is_some() {
+    /// Leaves some places free, because the other nodes have no backlog that could hand any over.
+    /// `guest_success` is when the path that needs them last succeeded.
+    pub fn make_room_for_peers(&mut self, guest_success: Option<Duration>, now: Duration) {
+        if self.count(now).is_none() || self.has_room_for_peers(now) {
+            return;
+        }
+
+        // A path that has not succeeded even with room is probably broken.
+        let was_room_made = !self.room_time.is_zero() && now < self.room_until + ROOM_TIME_MAX;
+        let has_room_helped = guest_success >= Some(self.room_until - self.room_time);
+        if was_room_made && !has_room_helped && !bugs::on(Bug::BrokenPathGetsRoom) {
             return;
         }
 
@@ -71,19 +78,18 @@ impl Places {
             ROOM_TIME
         };
 
-        self.backlog_share = (self.count * BACKLOG_PERCENT / 100).max(1);
         self.room_until = now + self.room_time;
         self.last_guest = now;
     }
 
-    /// Returns how many places a backlog may use, as long as guests keep coming.
-    pub fn backlog_share(&self, now: Duration) -> Option<u32> {
-        let until = self.room_until.min(self.last_guest + ROOM_TIME);
-        (now < until).then_some(self.backlog_share)
+    /// The room ends early if no more guests come.
+    pub fn has_room_for_peers(&self, now: Duration) -> bool {
+        now < self.room_until.min(self.last_guest + ROOM_TIME)
     }
 
-    pub fn has_guests(&self) -> bool {
-        self.guests > 0
+    /// Returns since when guests have been in flight without a break, if any are.
+    pub fn guests_since(&self) -> Option<Duration> {
+        (self.guests > 0).then_some(self.guests_since)
     }
 
     pub fn reserved(&self, now: Duration) -> u32 {
@@ -107,6 +113,10 @@ impl Places {
     }
 
     pub fn on_guest_start(&mut self, now: Duration) {
+        if self.guests == 0 {
+            self.guests_since = now;
+        }
+
         self.last_guest = now;
         self.guests += 1;
         self.reserved = self.reserved.saturating_sub(1);
@@ -150,39 +160,39 @@ mod tests {
     }
 
     #[test]
-    fn backlog_leaves_a_fifth_to_other_nodes_for_30_seconds() {
-        let share_at = |count, seconds| {
-            let mut places = Places::default();
-            for others in [count, 1] {
-                places.record(others, Signal::Unavailable, START);
-                places.make_room_for_peers(START);
-            }
-            places.backlog_share(Duration::from_secs(seconds))
-        };
-
-        assert_eq!(share_at(10, 29), Some(8));
-        assert_eq!(share_at(10, 30), None);
-        assert_eq!(share_at(1, 0), Some(1));
-    }
-
-    #[test]
     fn room_that_is_needed_again_lasts_up_to_eight_minutes_while_guests_come() {
         let mut places = Places::default();
         let mut renewals = Vec::new();
 
         for second in 0..1_200 {
             let now = Duration::from_secs(second);
-            if places.backlog_share(now).is_none() {
+            if !places.has_room_for_peers(now) {
                 renewals.push(second);
                 places.record(8, Signal::Unavailable, now);
-                places.make_room_for_peers(now);
+                places.make_room_for_peers(Some(now), now);
             }
             places.on_guest_start(now);
         }
 
         assert_eq!(renewals, [0, 30, 150, 630, 1_110]);
-        assert!(places.backlog_share(Duration::from_secs(1_228)).is_some());
-        assert!(places.backlog_share(Duration::from_secs(1_229)).is_none());
+        assert!(places.has_room_for_peers(Duration::from_secs(1_228)));
+        assert!(!places.has_room_for_peers(Duration::from_secs(1_229)));
+    }
+
+    #[test]
+    fn room_in_which_no_guest_succeeds_is_not_made_again_for_eight_minutes() {
+        let mut places = Places::default();
+        let mut makes_room_at = |second| {
+            let now = Duration::from_secs(second);
+            places.record(8, Signal::Unavailable, now);
+            places.make_room_for_peers(None, now);
+            places.has_room_for_peers(now)
+        };
+
+        assert!(makes_room_at(0));
+        assert!(!makes_room_at(30));
+        assert!(!makes_room_at(509));
+        assert!(makes_room_at(510));
     }
 
     #[test]

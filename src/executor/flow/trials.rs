@@ -17,6 +17,8 @@ const CERTAIN_REJECTIONS: u32 = 4;
 const VERDICT_TIME: Duration = Duration::from_millis(200);
 /// A guest that shares the pool finds out this often whether it still does.
 const GUEST_INTERVAL: Duration = Duration::from_secs(30);
+/// A backlog that waits for guests finds out this often whether the pool is really full.
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How full the origin was when a delivery started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,7 +51,7 @@ pub(super) struct Trials {
 }
 
 impl Trials {
-    pub fn are_rejected(&self) -> bool {
+    fn are_rejected(&self) -> bool {
         self.rejections >= TRIALS
     }
 
@@ -65,6 +67,16 @@ impl Trials {
     /// Returns whether a guest that shares the pool should send an attempt although the pool is full.
     pub fn is_due(&self, kind: AttemptKind, now: Duration) -> bool {
         kind == AttemptKind::First && now >= self.last_start + GUEST_INTERVAL
+    }
+
+    /// Returns when a backlog may send its next trial, if the last ones have been rejected.
+    pub fn backlog_held_until(&self, guests_since: Duration, now: Duration) -> Option<Duration> {
+        let mut until = self.last_start.max(guests_since) + BACKLOG_INTERVAL;
+        if bugs::on(Bug::BacklogAwaitsLongGuests) {
+            until = now + BACKLOG_INTERVAL;
+        }
+
+        (self.are_rejected() && now < until).then_some(until)
     }
 
     /// Returns until when further trials wait for the results of those in flight.
@@ -171,6 +183,18 @@ mod tests {
         assert_eq!(held_until(1, 2, 200), None);
         assert_eq!(held_until(1, 1, 0), None);
         assert_eq!(held_until(2, 2, 0), None);
+    }
+
+    #[test]
+    fn backlog_sends_a_trial_every_second_once_two_have_been_rejected() {
+        let held_until = |rejections, millis| {
+            let trials = after(&vec![Signal::Unavailable; rejections]);
+            trials.backlog_held_until(START, Duration::from_millis(millis))
+        };
+
+        assert_eq!(held_until(2, 999), Some(Duration::from_secs(1)));
+        assert_eq!(held_until(2, 1_000), None);
+        assert_eq!(held_until(1, 0), None);
     }
 
     #[test]

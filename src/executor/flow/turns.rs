@@ -26,6 +26,8 @@ const TIMER_MARGIN: Duration = Duration::from_millis(100);
 const EXCESS_TIME: Duration = Duration::from_secs(1);
 /// A path collides often if that happens to this many of its latest eight deliveries.
 const OFTEN_COLLISIONS: u32 = 3;
+/// This many rejections in a row are due to an outage, and not to collisions.
+const OUTAGE_REJECTIONS: u32 = 3;
 /// A path that is rejected even after a gap gets no turns for this long. The first time may be bad luck.
 const BAR_TIME_MIN: Duration = Duration::from_secs(3);
 /// If it happens again within the longest such time, the next one is this multiple.
@@ -144,6 +146,7 @@ impl Turns {
 #[derive(Debug, Default)]
 pub(super) struct TurnRecord {
     last_rejection: Option<Duration>,
+    rejections_in_a_row: u32,
     last_collision: Option<Duration>,
     /// One bit for each of the latest deliveries, which is set for a collision.
     results: u8,
@@ -158,6 +161,9 @@ impl TurnRecord {
     pub fn record_unaided(&mut self, was_rejected: bool, follows_other_path: bool, now: Duration) {
         if was_rejected {
             self.last_rejection = Some(now);
+            self.rejections_in_a_row = self.rejections_in_a_row.saturating_add(1);
+        } else {
+            self.rejections_in_a_row = 0;
         }
 
         let has_collided = was_rejected && follows_other_path;
@@ -165,6 +171,11 @@ impl TurnRecord {
         if has_collided {
             self.last_collision = Some(now);
             self.collides_often = self.results.count_ones() >= OFTEN_COLLISIONS;
+        }
+
+        if self.rejections_in_a_row >= OUTAGE_REJECTIONS && !bugs::on(Bug::OutageTakenForCollisions)
+        {
+            self.last_collision = None;
         }
     }
 

@@ -68,6 +68,8 @@ pub(super) struct Scope {
     pub places: Places,
     /// Only a path's are used.
     pub trials: Trials,
+    /// Only a sender's is used.
+    pub last_rejection: Option<Duration>,
     /// Only an origin has them.
     pub turns: Option<Box<Turns>>,
     /// Only a path's is used.
