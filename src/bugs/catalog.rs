@@ -516,6 +516,14 @@ bugs! {
     BacklogAwaitsLongGuests = "backlog-awaits-long-guests",
     /// Seeded bug: an endpoint gives turns away because an outage has rejected all paths.
     OutageTakenForCollisions = "outage-taken-for-collisions",
+    /// Seeded bug: a tenant that may run only a few requests at once gets no limit on its concurrency.
+    TenantsGetOnlyRates = "tenants-get-only-rates",
+    /// Seeded bug: a shared throttle keeps holding the tenants that have limits on their concurrency.
+    SharedRateHoldsSlowJobs = "shared-rate-holds-slow-jobs",
+    /// Seeded bug: tenants that always get 429s hold the others at the lowest rate.
+    EmptyQuotaHoldsAll = "empty-quota-holds-all",
+    /// Seeded bug: tenants with quick jobs leave their shared throttle for limits on their concurrency.
+    QuickJobsLeaveSharedRate = "quick-jobs-leave-shared-rate",
     /// Seeded bug: tenants with separate rate limits keep sharing one throttle.
     OwnLimitsShareThrottle = "own-limits-share-throttle",
     /// Seeded bug: a shared throttle holds all tenants to the lowest of their rate limits.

@@ -881,6 +881,16 @@ fn many_tenants_reach_their_low_rate_limits() {
 }
 
 #[test]
+fn tenants_use_their_own_limits_on_concurrency() {
+    check_seeds(2, own_limits::check_limits_on_concurrency);
+}
+
+#[test]
+fn empty_quotas_do_not_hold_other_tenants() {
+    check_seeds(4, own_limits::check_empty_quotas);
+}
+
+#[test]
 fn tenants_that_share_a_rate_limit_do_not_flood_it() {
     check_seeds(1, own_limits::check_shared_limit);
 }

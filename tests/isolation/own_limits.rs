@@ -88,3 +88,42 @@ pub fn check_shared_limit(case: &mut Case) -> Verdict {
     require!(rejected <= 30, "{rejected} % of the requests were rejected");
     Ok(())
 }
+
+/// Each tenant may run one request at a time, and gets 429 for a second one.
+pub fn check_limits_on_concurrency(case: &mut Case) -> Verdict {
+    let (tenants, per_second) = case.pick(&[(15, 2), (40, 5)]);
+    let latency = SECOND / per_second;
+    let streams = (0..tenants).map(|key| Stream {
+        latency: Latency::Between {
+            shortest: latency * 7 / 10,
+            longest: latency * 13 / 10,
+        },
+        capacity: Some(Capacity::Semaphore { workers: 1 }),
+        ..backlog(key, per_second)
+    });
+    let tasks = run(case, streams.collect());
+
+    let used = percent_used(&tasks, tenants * per_second);
+    require!(used >= 75, "the tenants used {used} % of their workers");
+    Ok(())
+}
+
+/// Some tenants have no quota left, so they get nothing but 429s.
+pub fn check_empty_quotas(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[10, 30]);
+    let mut streams = vec![backlog(0, per_second)];
+    streams.extend((1..=case.pick(&[2, 10])).map(|key| Stream {
+        capacity: None,
+        fault: Some(Fault {
+            failure: Failure::Status(429),
+            affects: Affected::All,
+            period: FOREVER,
+        }),
+        ..backlog(key, 2)
+    }));
+    let tasks = run(case, streams);
+
+    let used = percent_used(&tasks[..1], per_second);
+    require!(used >= 50, "the other tenant used {used} % of its limit");
+    Ok(())
+}

@@ -290,6 +290,10 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::OneNodeKeepsListenQueue
         | Bug::QueueBoundOutgrowsNeighbours
         | Bug::HealthyEndpointLeavesRoom
+        | Bug::QuickJobsLeaveSharedRate
+        | Bug::TenantsGetOnlyRates
+        | Bug::SharedRateHoldsSlowJobs
+        | Bug::EmptyQuotaHoldsAll
         | Bug::BrokenPathGetsRoom
         | Bug::BacklogAwaitsLongGuests
         | Bug::OutageTakenForCollisions

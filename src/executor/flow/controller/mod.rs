@@ -91,6 +91,8 @@ pub(super) struct Standing {
     has_failed: bool,
     /// The same for the narrowest scope.
     has_narrowest_failed: bool,
+    /// The limit of its narrowest scope.
+    own_limit: Option<throttle::OwnLimit>,
 }
 
 impl Standing {
@@ -106,6 +108,7 @@ impl Standing {
             last_overload: None,
             has_failed: is_retry,
             has_narrowest_failed: false,
+            own_limit: None,
         }
     }
 
@@ -141,6 +144,7 @@ impl Standing {
             if self.is_task {
                 wider.overloaded_at = controller.throttle.overloaded_at(self);
                 wider.last_overload = controller.throttle.last_overload();
+                wider.own_limit = controller.throttle.own_limit(self.kind);
             }
             wider.has_failed = controller.breaker.failures_in_a_row() > 0;
             wider.has_narrowest_failed |= self.is_task && wider.has_failed;

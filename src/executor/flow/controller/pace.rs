@@ -143,6 +143,10 @@ impl Pace {
         self.rate <= 1.1 * RATE_MIN + GROWTH_STEP
     }
 
+    pub fn is_due_to_429s(&self) -> bool {
+        self.is_rate_limited
+    }
+
     pub fn is_near_minimum(&self) -> bool {
         self.rate < 3.0 * RATE_MIN
     }

@@ -17,6 +17,8 @@ struct Findings {
     is_crowded: bool,
     /// When the other members last failed, if a wider scope has throttled the delivery for their sake.
     others_overloaded_at: Option<Duration>,
+    /// Whether 429s have driven that throttle to its minimum.
+    is_throttle_exhausted: bool,
 }
 
 impl Gates {
@@ -165,6 +167,12 @@ impl Gates {
                 let overloaded_at = controller.throttle.mostly_overloaded_at();
                 findings.others_overloaded_at = findings.others_overloaded_at.max(overloaded_at);
             }
+            if depth > 0
+                && let Some(at) = controller.throttle.exhausted_at()
+            {
+                findings.is_throttle_exhausted |= ticket.is_throttled;
+                findings.others_overloaded_at = findings.others_overloaded_at.max(Some(at));
+            }
             controller.breaker.takeover.on_end(&seen, depth == 0);
 
             if is_explained || is_excused(seen.signal, *id == scope.origin) {
@@ -178,8 +186,7 @@ impl Gates {
 
             // A scope that is adapting to its own rate limit explains its 429s.
             is_explained = seen.signal == Signal::RateLimited
-                && ticket.is_throttled
-                && controller.throttle.can_slow_down()
+                && controller.throttle.could_have_prevented(ticket)
                 && !bugs::on(Bug::OwnLimitsShareThrottle);
 
             findings.is_crowded |= controller.shows_crowding(ticket, &seen);
@@ -221,13 +228,13 @@ impl Gates {
             self.make_room(key, now);
         }
 
-        // A retry may be rejected through its task's own fault.
-        if is_throttled
-            && signal == Signal::RateLimited
-            && !key.kind.is_retry()
-            && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0])
-        {
-            narrowest.controller.throttle.adopt_rate(seen);
+        if is_throttled && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0]) {
+            let throttle = &mut narrowest.controller.throttle;
+            if signal == Signal::RateLimited {
+                throttle.adopt_limit(pass.tickets[0], seen);
+            } else if signal == Signal::Success && findings.is_throttle_exhausted {
+                throttle.leave_exhausted_throttle(seen);
+            }
         }
 
         if signal == Signal::Success

@@ -82,21 +82,6 @@ impl Throttle {
         }
     }
 
-    /// Starts a limit at the present rate, after a 429 under the throttle of a wider scope. If the receiver
-    /// limits each member separately, that throttle would hold them all to the lowest of their rates.
-    pub fn adopt_rate(&mut self, seen: &Observation) {
-        let now = seen.now;
-        let pace = Pace::new(self.successes.max(SECOND, now), seen);
-        if self.limit.is_some() || pace.is_at_minimum() || bugs::on(Bug::LowestLimitHoldsAll) {
-            return;
-        }
-
-        let mut limit = Limit::new(LimitKind::Rate(pace), now);
-        limit.covers_class[Class::New as usize] = true;
-        limit.coverage.add_all();
-        self.limit = Some(Box::new(limit));
-    }
-
     /// Starts a limit if the receiver's queue is full, and ends or replaces it if the errors have another cause.
     pub(super) fn judge_queue(
         &mut self,

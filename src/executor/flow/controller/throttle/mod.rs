@@ -5,6 +5,9 @@
 //! So does one that turns them away when its queue is full (`queue_bound.rs`).
 
 mod judgement;
+mod own_limits;
+
+pub(super) use own_limits::OwnLimit;
 mod release_schedule;
 
 use std::time::Duration;
@@ -152,6 +155,7 @@ impl Throttle {
         let class = self.class_of(standing, now);
         let applies = limit.covers_class[class as usize]
             && class != Class::Healthy
+            && !limit.gives_way_to(standing.own_limit)
             && limit.coverage.includes(standing.kind);
         applies.then(|| match &limit.kind {
             LimitKind::Rate(pace) => pace.admission(now),
@@ -169,12 +173,6 @@ impl Throttle {
         self.class_of(standing, now) == Class::Overloaded
             && self.mostly_overloaded_at().is_none()
             && !bugs::on(Bug::ThrottledMembersGoFirst)
-    }
-
-    /// Returns whether there is a limit on the rate that can still fall.
-    pub fn can_slow_down(&self) -> bool {
-        let kind = self.limit.as_ref().map(|limit| &limit.kind);
-        matches!(kind, Some(LimitKind::Rate(pace)) if !pace.is_at_minimum())
     }
 
     /// Returns when a delivery may start, if it has to wait so as not to be part of a flood.
@@ -370,6 +368,16 @@ impl Throttle {
         ticket
     }
 
+    /// Describes the load that a delivery has met. It must no longer count as in flight.
+    fn concurrency_of(&self, ticket: Ticket) -> Concurrency {
+        Concurrency {
+            at_start: ticket.ahead + 1,
+            at_end: self.in_flight + 1,
+            position: ticket.ended.wrapping_add(ticket.ahead),
+            started: self.ended.wrapping_add(self.in_flight),
+        }
+    }
+
     pub(super) fn on_end(&mut self, ticket: Ticket, seen: &Observation) {
         let was_limited = ticket.is_throttled;
         if self.active_limit(seen.now).is_none() {
@@ -397,12 +405,7 @@ impl Throttle {
             Some(LimitKind::Queue(_)) | None => {}
         }
 
-        let concurrency = Concurrency {
-            at_start: ticket.ahead + 1,
-            at_end: self.in_flight + 1,
-            position: ticket.ended.wrapping_add(ticket.ahead),
-            started: self.ended.wrapping_add(self.in_flight),
-        };
+        let concurrency = self.concurrency_of(ticket);
         let is_flood_repeated = self.flood.on_end(seen, ticket, overtaken);
         if was_limited {
             self.bound_pool(seen, concurrency);

@@ -1,0 +1,127 @@
+//! Gives the members of a throttled scope limits of their own.
+//!
+//! Tenants or paths that get 429s at the same time first share the throttle of a wider scope. If the receiver
+//! limits each of them separately, that would hold them all to the lowest of their limits.
+
+use std::time::Duration;
+
+use super::{Limit, LimitKind, SECOND, Throttle};
+use crate::bugs::{self, Bug};
+use crate::executor::flow::controller::evidence::Class;
+use crate::executor::flow::controller::pace::Pace;
+use crate::executor::flow::controller::queue_bound::QueueBound;
+use crate::executor::flow::controller::{Observation, Ticket};
+use crate::executor::flow::key::AttemptKind;
+
+/// A member that leaves an exhausted throttle starts at this many requests a second.
+const LEAVING_RATE: u32 = 4;
+/// With quicker jobs, even a concurrency of one would flood a rate limit that the members share.
+const SLOW_JOB_MIN: Duration = Duration::from_millis(150);
+
+/// What a member's own limit restricts.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::executor::flow::controller) enum OwnLimit {
+    Rate,
+    Concurrency,
+}
+
+impl Limit {
+    /// Returns whether this limit leaves a member to its own.
+    pub(super) fn gives_way_to(&self, own_limit: Option<OwnLimit>) -> bool {
+        let LimitKind::Rate(pace) = &self.kind else {
+            return false;
+        };
+
+        match own_limit {
+            Some(OwnLimit::Concurrency) => {
+                pace.is_due_to_429s() && !bugs::on(Bug::SharedRateHoldsSlowJobs)
+            }
+            Some(OwnLimit::Rate) => self.is_exhausted(),
+            None => false,
+        }
+    }
+
+    /// Returns whether 429s have driven the rate to about its minimum. Some members then have no quota left.
+    fn is_exhausted(&self) -> bool {
+        let LimitKind::Rate(pace) = &self.kind else {
+            return false;
+        };
+        pace.is_due_to_429s() && pace.is_near_minimum() && !bugs::on(Bug::EmptyQuotaHoldsAll)
+    }
+}
+
+impl Throttle {
+    /// Returns when a member was last rejected, if the limit is exhausted.
+    pub fn exhausted_at(&self) -> Option<Duration> {
+        let is_exhausted = self.limit.as_deref().is_some_and(Limit::is_exhausted);
+        self.last_overload().filter(|_| is_exhausted)
+    }
+
+    /// Starts a limit at the present load, after a 429 under the throttle of a wider scope.
+    pub fn adopt_limit(&mut self, ticket: Ticket, seen: &Observation) {
+        if self.limit.is_some() || bugs::on(Bug::LowestLimitHoldsAll) {
+            return;
+        }
+
+        let round_trip = self.queue.round_trip();
+        let has_met_own_requests = ticket.ahead > 0
+            && (round_trip >= SLOW_JOB_MIN
+                || (bugs::on(Bug::QuickJobsLeaveSharedRate) && !round_trip.is_zero()));
+        if has_met_own_requests && !bugs::on(Bug::TenantsGetOnlyRates) {
+            let concurrency = self.concurrency_of(ticket);
+            let bound = QueueBound::for_pool(ticket.ahead, concurrency, round_trip, seen.now);
+            self.start_own_limit(LimitKind::Queue(bound), seen);
+            return;
+        }
+
+        // A retry may be rejected through its task's own fault.
+        let pace = Pace::new(self.successes.max(SECOND, seen.now), seen);
+        if !pace.is_at_minimum() && !seen.standing.kind.is_retry() {
+            self.start_own_limit(LimitKind::Rate(pace), seen);
+        }
+    }
+
+    /// Starts a limit after a success under an exhausted throttle, which would leave no time to learn more.
+    pub fn leave_exhausted_throttle(&mut self, seen: &Observation) {
+        if self.limit.is_none() {
+            self.start_own_limit(LimitKind::Rate(Pace::new(LEAVING_RATE, seen)), seen);
+        }
+    }
+
+    fn start_own_limit(&mut self, kind: LimitKind, seen: &Observation) {
+        let mut limit = Limit::new(kind, seen.now);
+        limit.covers_class[Class::New as usize] = true;
+        limit.coverage.add_all();
+        self.limit = Some(Box::new(limit));
+    }
+
+    /// Returns the limit that applies to such attempts, unless it has fallen too low to be of any more use.
+    pub(in crate::executor::flow::controller) fn own_limit(
+        &self,
+        kind: AttemptKind,
+    ) -> Option<OwnLimit> {
+        let limit = self.limit.as_ref()?;
+        if !limit.coverage.includes(kind) {
+            return None;
+        }
+
+        match &limit.kind {
+            LimitKind::Rate(pace) if !pace.is_near_minimum() => Some(OwnLimit::Rate),
+            LimitKind::Queue(_) => Some(OwnLimit::Concurrency),
+            LimitKind::Rate(_) | LimitKind::Concurrency(_) => None,
+        }
+    }
+
+    /// Returns whether a lower limit could have kept a delivery from being rejected.
+    pub fn could_have_prevented(&self, ticket: Ticket) -> bool {
+        let Some(limit) = self.limit.as_ref().filter(|_| ticket.is_throttled) else {
+            return false;
+        };
+
+        match &limit.kind {
+            LimitKind::Rate(pace) => !pace.is_at_minimum(),
+            LimitKind::Queue(_) => ticket.ahead > 0,
+            LimitKind::Concurrency(_) => false,
+        }
+    }
+}
