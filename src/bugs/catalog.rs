@@ -524,6 +524,10 @@ bugs! {
     EmptyQuotaHoldsAll = "empty-quota-holds-all",
     /// Seeded bug: tenants with quick jobs leave their shared throttle for limits on their concurrency.
     QuickJobsLeaveSharedRate = "quick-jobs-leave-shared-rate",
+    /// Seeded bug: a tenant that has never been rejected gets a limit because others have no quota left.
+    NewTenantGetsOwnLimit = "new-tenant-gets-own-limit",
+    /// Seeded bug: a few stray 429s limit the concurrency of a busy tenant.
+    StrayRejectionBoundsTenant = "stray-rejection-bounds-tenant",
     /// Seeded bug: tenants with separate rate limits keep sharing one throttle.
     OwnLimitsShareThrottle = "own-limits-share-throttle",
     /// Seeded bug: a shared throttle holds all tenants to the lowest of their rate limits.

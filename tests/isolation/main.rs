@@ -856,6 +856,16 @@ fn broken_path_takes_no_places_from_an_endpoint_with_stray_errors() {
 }
 
 #[test]
+fn flaky_path_takes_no_places_from_an_endpoint_with_stray_errors() {
+    check_seeds(2, miscounted_places::check_stray_errors_beside_a_flaky_path);
+}
+
+#[test]
+fn backlog_resumes_when_an_order_frees_the_only_worker() {
+    check_seeds(2, miscounted_places::check_single_worker);
+}
+
+#[test]
 fn outage_does_not_make_a_backlog_wait_for_long_jobs() {
     check_seeds(4, miscounted_places::check_outage_during_long_jobs);
 }
@@ -888,6 +898,16 @@ fn tenants_use_their_own_limits_on_concurrency() {
 #[test]
 fn empty_quotas_do_not_hold_other_tenants() {
     check_seeds(4, own_limits::check_empty_quotas);
+}
+
+#[test]
+fn empty_quotas_do_not_slow_a_new_tenant() {
+    check_seeds(2, own_limits::check_new_tenant_beside_empty_quotas);
+}
+
+#[test]
+fn stray_429s_do_not_limit_a_busy_tenant() {
+    check_seeds(2, own_limits::check_stray_rejections);
 }
 
 #[test]

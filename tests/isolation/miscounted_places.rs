@@ -99,6 +99,25 @@ pub fn check_stray_errors_beside_a_broken_path(case: &mut Case) -> Verdict {
     require_same_speed(case, errors(503, 1, FOREVER), neighbour)
 }
 
+pub fn check_stray_errors_beside_a_flaky_path(case: &mut Case) -> Verdict {
+    let neighbour = Stream {
+        fault: errors(case.pick(&[429, 503]), 50, FOREVER),
+        ..failing_neighbour(case)
+    };
+    require_same_speed(case, errors(503, 1, FOREVER), neighbour)
+}
+
+/// The mailing has nothing in flight while an order runs, so only the order's end can wake it.
+pub fn check_single_worker(case: &mut Case) -> Verdict {
+    let [mailing, mut orders] = mailing_and_orders(1, case.pick(&[200, 300]));
+    orders.interval = 1_300 + case.below(200);
+
+    let mails = run(case, &[mailing, orders], 1, KeyPolicy::SharedConcurrency(1)).remove(0);
+    let took = time_to_deliver(&mails);
+    require!(took <= MAILING_TIME * 12 / 10, "the mailing took {took} ms");
+    Ok(())
+}
+
 /// During the outage, only the other path's long jobs are in flight, so they seem to fill the pool.
 pub fn check_outage_during_long_jobs(case: &mut Case) -> Verdict {
     let [mut mailing, orders] = mailing_and_orders(8, 300);

@@ -1,5 +1,7 @@
 //! Many tenants whose backlogs all exceed their rate limits.
 
+use std::ops::Range;
+
 use crate::case::{Case, Verdict, require};
 use crate::cluster::TaskReport;
 use crate::workload::*;
@@ -108,22 +110,65 @@ pub fn check_limits_on_concurrency(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// Some tenants have no quota left, so they get nothing but 429s.
+fn rejections_during(period: Range<u64>) -> Option<Fault> {
+    Some(Fault {
+        failure: Failure::Status(429),
+        affects: Affected::All,
+        period,
+    })
+}
+
+/// Returns the backlog of a tenant that has no quota left, and so gets nothing but 429s.
+fn without_quota(key: u64) -> Stream {
+    Stream {
+        capacity: None,
+        fault: rejections_during(FOREVER),
+        ..backlog(key, 2)
+    }
+}
+
 pub fn check_empty_quotas(case: &mut Case) -> Verdict {
     let per_second = case.pick(&[10, 30]);
     let mut streams = vec![backlog(0, per_second)];
-    streams.extend((1..=case.pick(&[2, 10])).map(|key| Stream {
-        capacity: None,
-        fault: Some(Fault {
-            failure: Failure::Status(429),
-            affects: Affected::All,
-            period: FOREVER,
-        }),
-        ..backlog(key, 2)
-    }));
+    streams.extend((1..=case.pick(&[2, 10])).map(without_quota));
     let tasks = run(case, streams);
 
     let used = percent_used(&tasks[..1], per_second);
     require!(used >= 50, "the other tenant used {used} % of its limit");
+    Ok(())
+}
+
+fn median_lateness(tasks: &[TaskReport]) -> u64 {
+    let mut times = Vec::from_iter(tasks.iter().map(TaskReport::lateness));
+    times.sort_unstable();
+    times[times.len() / 2]
+}
+
+pub fn check_new_tenant_beside_empty_quotas(case: &mut Case) -> Verdict {
+    let start = 20 * SECOND + case.below(10 * SECOND);
+    let mut streams = vec![Stream {
+        batch: case.pick(&[200, 500]),
+        ..Stream::healthy(start..start + 1)
+    }];
+    streams.extend((1..=case.pick(&[25, 40])).map(without_quota));
+
+    let late = median_lateness(&run(case, streams)[0]);
+    require!(late <= 2 * SECOND, "half of the tasks were {late} ms late");
+    Ok(())
+}
+
+/// A tenant with slow jobs and no limit gets 429s for a moment, while the others exceed their limits.
+pub fn check_stray_rejections(case: &mut Case) -> Verdict {
+    let start = 10 * SECOND + case.below(5 * SECOND);
+    let mut streams = vec![Stream {
+        interval: 200,
+        latency: Latency::Fixed(case.pick(&[2_000, 3_000])),
+        fault: rejections_during(start..start + 1_500),
+        ..Stream::healthy(SECOND..45 * SECOND)
+    }];
+    streams.extend((1..=30).map(|key| backlog(key, 3)));
+
+    let late = median_lateness(&run(case, streams)[0]);
+    require!(late <= SECOND, "half of the tasks were {late} ms late");
     Ok(())
 }

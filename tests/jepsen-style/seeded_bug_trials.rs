@@ -290,6 +290,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::OneNodeKeepsListenQueue
         | Bug::QueueBoundOutgrowsNeighbours
         | Bug::HealthyEndpointLeavesRoom
+        | Bug::NewTenantGetsOwnLimit
+        | Bug::StrayRejectionBoundsTenant
         | Bug::QuickJobsLeaveSharedRate
         | Bug::TenantsGetOnlyRates
         | Bug::SharedRateHoldsSlowJobs

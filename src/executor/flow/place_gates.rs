@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::controller::Admission;
 use super::gates::{Gate, Scope};
 use super::key::GateKind;
-use super::places::MEMORY;
 use super::target_feedback::Signal;
 use super::trials::Occupancy;
 use super::{FlowKey, Flows};
@@ -55,7 +54,7 @@ fn backlog_gate(key: &FlowKey, path: &Scope, origin: &Scope, now: Duration) -> O
         && let Some(until) = path.trials.backlog_held_until(guests_since, now)
     {
         return Some(Gate {
-            id: key.path().gate(GateKind::Guests),
+            id: key.origin().gate(GateKind::Guests),
             admission: Admission::At(until),
         });
     }
@@ -119,7 +118,7 @@ impl Flows {
         let endpoint = self.gates.scopes.get(&key.sender())?;
 
         // If the endpoint has never met a full pool, the guests have errors of their own.
-        let shares_pool = endpoint.last_rejection.is_some_and(|at| now < at + MEMORY)
+        let shares_pool = endpoint.rejection_runs.suggest_full_pool(now)
             || bugs::on(Bug::HealthyEndpointLeavesRoom);
         (shares_pool && endpoint.in_flight >= concurrency as usize).then(|| Gate {
             id: key.sender().gate(GateKind::Room),
@@ -178,10 +177,10 @@ impl Flows {
         signal: Signal,
         now: Duration,
     ) -> bool {
-        if signal.is_rejection()
-            && let Some(sender) = self.gates.scopes.get_mut(&key.sender())
+        if key.limited_endpoint.is_some()
+            && let Some(endpoint) = self.gates.scopes.get_mut(&key.sender())
         {
-            sender.last_rejection = Some(now);
+            endpoint.rejection_runs.record(signal, now);
         }
 
         let ids = [&key.path(), &key.origin()];

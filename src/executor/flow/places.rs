@@ -10,12 +10,39 @@ use super::target_feedback::Signal;
 use crate::bugs::{self, Bug};
 
 /// The number of places is forgotten after this long without a rejection.
-pub(super) const MEMORY: Duration = Duration::from_secs(600);
+const MEMORY: Duration = Duration::from_secs(600);
 /// An endpoint's node makes room for other nodes for this long, and then finds out whether that is still needed. Each time that it is, the
 /// period grows by the factor, up to the maximum.
 const ROOM_TIME: Duration = Duration::from_secs(30);
 const ROOM_TIME_FACTOR: u32 = 4;
 const ROOM_TIME_MAX: Duration = Duration::from_secs(480);
+/// An endpoint replaces each rejected delivery at once, so a full pool rejects at least this many in a row.
+const RUN_LENGTH: u32 = 3;
+
+/// Tells an endpoint that has met a full pool from one with stray errors.
+#[derive(Debug, Default)]
+pub(super) struct RejectionRuns {
+    length: u32,
+    remembered_until: Duration,
+}
+
+impl RejectionRuns {
+    pub fn record(&mut self, signal: Signal, now: Duration) {
+        if !signal.is_rejection() {
+            self.length = 0;
+            return;
+        }
+
+        self.length = self.length.saturating_add(1);
+        if self.length >= RUN_LENGTH {
+            self.remembered_until = now + MEMORY;
+        }
+    }
+
+    pub fn suggest_full_pool(&self, now: Duration) -> bool {
+        now < self.remembered_until
+    }
+}
 
 /// The places at one origin. Times are on the monotonic clock.
 #[derive(Debug, Default)]
@@ -193,6 +220,21 @@ mod tests {
         assert!(!makes_room_at(30));
         assert!(!makes_room_at(509));
         assert!(makes_room_at(510));
+    }
+
+    #[test]
+    fn three_rejections_in_a_row_suggest_a_full_pool_for_ten_minutes() {
+        use Signal::{Success, Unavailable};
+
+        let mut runs = RejectionRuns::default();
+        for signal in [Unavailable, Success, Unavailable, Unavailable] {
+            runs.record(signal, START);
+        }
+        assert!(!runs.suggest_full_pool(START));
+
+        runs.record(Unavailable, START);
+        assert!(runs.suggest_full_pool(Duration::from_secs(599)));
+        assert!(!runs.suggest_full_pool(Duration::from_secs(600)));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::failing_urls::FailingUrls;
 use super::handover::{Claim, Handover};
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::listen_queue::ListenQueue;
-use super::places::Places;
+use super::places::{Places, RejectionRuns};
 use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::trials::Trials;
@@ -68,8 +68,8 @@ pub(super) struct Scope {
     pub places: Places,
     /// Only a path's are used.
     pub trials: Trials,
-    /// Only a sender's is used.
-    pub last_rejection: Option<Duration>,
+    /// Only an endpoint's are used.
+    pub rejection_runs: RejectionRuns,
     /// Only an origin has them.
     pub turns: Option<Box<Turns>>,
     /// Only a path's is used.

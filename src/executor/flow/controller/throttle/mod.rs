@@ -60,6 +60,8 @@ pub(in crate::executor::flow) struct Throttle {
     credit: u32,
     in_flight: u32,
     limited_in_flight: u32,
+    /// How many other deliveries were in flight at both the start and the end of the last success.
+    met_by_last_success: u32,
     /// The number of the scope's flows that have waiting attempts.
     backlogs: u32,
     /// The number of deliveries that have ended, which wraps around.
@@ -414,6 +416,7 @@ impl Throttle {
 
         if seen.signal == Signal::Success {
             self.baseline.record(ticket.concurrency, seen.took);
+            self.met_by_last_success = ticket.ahead.min(self.in_flight);
             self.on_success(was_limited, seen);
         } else if seen.signal.is_overload() {
             self.on_overload(seen, overtaken);

@@ -63,11 +63,8 @@ impl Throttle {
             return;
         }
 
-        let round_trip = self.queue.round_trip();
-        let has_met_own_requests = ticket.ahead > 0
-            && (round_trip >= SLOW_JOB_MIN
-                || (bugs::on(Bug::QuickJobsLeaveSharedRate) && !round_trip.is_zero()));
-        if has_met_own_requests && !bugs::on(Bug::TenantsGetOnlyRates) {
+        if self.may_limit_concurrency(ticket) {
+            let round_trip = self.queue.round_trip();
             let concurrency = self.concurrency_of(ticket);
             let bound = QueueBound::for_pool(ticket.ahead, concurrency, round_trip, seen.now);
             self.start_own_limit(LimitKind::Queue(bound), seen);
@@ -81,9 +78,26 @@ impl Throttle {
         }
     }
 
+    /// Returns whether a rejected delivery may have been one too many for the member's workers.
+    fn may_limit_concurrency(&self, ticket: Ticket) -> bool {
+        if ticket.ahead == 0 || bugs::on(Bug::TenantsGetOnlyRates) {
+            return false;
+        }
+
+        let round_trip = self.queue.round_trip();
+        let are_jobs_slow = round_trip >= SLOW_JOB_MIN
+            || (bugs::on(Bug::QuickJobsLeaveSharedRate) && !round_trip.is_zero());
+        let has_met_more =
+            ticket.ahead > self.met_by_last_success || bugs::on(Bug::StrayRejectionBoundsTenant);
+
+        are_jobs_slow && has_met_more
+    }
+
     /// Starts a limit after a success under an exhausted throttle, which would leave no time to learn more.
     pub fn leave_exhausted_throttle(&mut self, seen: &Observation) {
-        if self.limit.is_none() {
+        // A member that has never been rejected is released by its success.
+        let stays_held = self.last_overload().is_some() || bugs::on(Bug::NewTenantGetsOwnLimit);
+        if stays_held && self.limit.is_none() {
             self.start_own_limit(LimitKind::Rate(Pace::new(LEAVING_RATE, seen)), seen);
         }
     }
