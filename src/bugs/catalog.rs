@@ -504,10 +504,6 @@ bugs! {
     BacklogIgnoresGuests = "backlog-ignores-guests",
     /// Seeded bug: a pool that answers 429 is throttled as if it limited the rate.
     BusyPoolTakenForQuota = "busy-pool-taken-for-quota",
-    /// Seeded bug: a limit that is too large for a pool refills all its free slots at once.
-    OversizedBoundBursts = "oversized-bound-bursts",
-    /// Seeded bug: a node drops its limit for a full queue when the other nodes have raised theirs.
-    GrowthOfPeersEndsBound = "growth-of-peers-ends-bound",
     /// Seeded bug: an endpoint that is never rejected leaves room for a path with errors of its own.
     HealthyEndpointLeavesRoom = "healthy-endpoint-leaves-room",
     /// Seeded bug: an endpoint keeps leaving room for a path that always fails.
@@ -599,6 +595,26 @@ bugs! {
     /// Seeded bug: a node that a receiver refuses keeps sending first attempts.
     RefusalUnnoticed = "refusal-unnoticed",
 
+    /// Seeded bug: a backlog gets no trial of a lower rate until its tasks are about to die.
+    BacklogAwaitsDeaths = "backlog-awaits-deaths",
+    /// Seeded bug: a node ends its trial of a lower rate before the other nodes have begun theirs.
+    TrialIgnoresPeers = "trial-ignores-peers",
+    /// Seeded bug: the trial of a lower rate ends while earlier requests still fill the receiver.
+    TrialIgnoresQueue = "trial-ignores-queue",
+    /// Seeded bug: the trial of a lower rate becomes a limit although the errors go on.
+    FutileTrialBecomesLimit = "futile-trial-becomes-limit",
+    /// Seeded bug: tenants keep to their own throttles although a light one is rejected because of them.
+    SharedLimitUnnoticed = "shared-limit-unnoticed",
+    /// Seeded bug: tenants that may send only one request a second get no throttles of their own.
+    SlowTenantsHoldAll = "slow-tenants-hold-all",
+    /// Seeded bug: a burst that would have been sent within a second gets the trial of a lower rate.
+    ShortBacklogGetsTrial = "short-backlog-gets-trial",
+    /// Seeded bug: a lower rate seems to have ended errors that are only slow to arrive.
+    TrialIgnoresSlowErrors = "trial-ignores-slow-errors",
+    /// Seeded bug: the 429s of tenants with their own limits use up a rate that seems to be shared.
+    RejectionsUseUpSharedRate = "rejections-use-up-shared-rate",
+    /// Seeded bug: the burst that has led to a rate limit is taken for the size of a pool.
+    BurstTakenForPool = "burst-taken-for-pool",
     // The executor and the rest of the I/O layer.
     /// Seeded bug: replaying the log after a restart dispatches old attempts again.
     ReplayFires = "replay-fires",

@@ -27,6 +27,7 @@ mod quick_pool;
 mod random_errors;
 mod receiver;
 mod slow_pool;
+mod slow_rejections;
 mod turns;
 mod workload;
 
@@ -913,4 +914,44 @@ fn stray_429s_do_not_limit_a_busy_tenant() {
 #[test]
 fn tenants_that_share_a_rate_limit_do_not_flood_it() {
     check_seeds(1, own_limits::check_shared_limit);
+}
+
+#[test]
+fn light_tenant_reveals_a_shared_rate_limit() {
+    check_seeds(2, own_limits::check_light_tenant);
+}
+
+#[test]
+fn tenants_with_one_request_a_second_do_not_hold_a_faster_one() {
+    check_seeds(2, own_limits::check_slow_tenants);
+}
+
+#[test]
+fn pool_behind_a_busy_thread_is_throttled() {
+    check_seeds(3, slow_rejections::check_busy_thread);
+}
+
+#[test]
+fn nodes_try_a_lower_rate_together() {
+    check_seeds(1, slow_rejections::check_busy_thread_in_a_cluster);
+}
+
+#[test]
+fn distant_pool_is_throttled() {
+    check_seeds(2, slow_rejections::check_distant_pool);
+}
+
+#[test]
+fn trials_cost_a_mailing_to_broken_backends_little() {
+    check_seeds(1, slow_rejections::check_broken_backends);
+}
+
+#[test]
+fn short_bursts_get_no_trial() {
+    check_seeds(1, slow_rejections::check_bursts_to_broken_backends);
+}
+
+#[test]
+fn light_tenant_with_its_own_limit_hardly_slows_a_faster_one() {
+    check_seeds(2, own_limits::check_limited_light_tenant);
 }

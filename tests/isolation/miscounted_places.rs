@@ -96,7 +96,10 @@ pub fn check_stray_errors_beside_a_broken_path(case: &mut Case) -> Verdict {
         fault: errors(case.pick(&[429, 503]), 100, FOREVER),
         ..failing_neighbour(case)
     };
-    require_same_speed(case, errors(503, 1, FOREVER), neighbour)
+
+    // A brief outage makes the endpoint look as if it had met a full pool.
+    let fault = case.pick(&[errors(503, 1, FOREVER), errors(503, 100, 5_000..5_020)]);
+    require_same_speed(case, fault, neighbour)
 }
 
 pub fn check_stray_errors_beside_a_flaky_path(case: &mut Case) -> Verdict {

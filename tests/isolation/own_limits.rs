@@ -91,6 +91,85 @@ pub fn check_shared_limit(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// A tenant without a backlog joins those that share a limit, at once or when they have their own throttles.
+pub fn check_light_tenant(case: &mut Case) -> Verdict {
+    let (tenants, share) = case.pick(&[(10, 10), (30, 3)]);
+    let start = case.pick(&[2 * SECOND, 90 * SECOND]);
+    let end = start + 90 * SECOND;
+
+    let mut streams = Vec::from_iter((0..tenants).map(|key| Stream {
+        batch: share * end / SECOND,
+        capacity: Some(Capacity::PoolOf(0)),
+        ..backlog(key, share)
+    }));
+    streams[0].capacity = Some(Capacity::SmallBucket {
+        per_second: tenants * share,
+        burst: 10,
+        status: 429,
+    });
+    streams.push(Stream {
+        keys: tenants..tenants + 1,
+        interval: 500 + case.below(500),
+        capacity: Some(Capacity::PoolOf(0)),
+        ..Stream::healthy(start..end)
+    });
+
+    let nodes = case.pick(&[1, 3]);
+    let tasks = case.run(&Workload {
+        nodes,
+        streams,
+        endpoint: Some(KeyPolicy::RatePerSecond(1_000)),
+        duration: end,
+    });
+
+    let requests = tasks.iter().flatten().flat_map(|task| &task.requests);
+    let requests = Vec::from_iter(requests.filter(|request| request.start > start + 30 * SECOND));
+    let rejected = requests.iter().filter(|request| !request.succeeded);
+    let rejected = 100 * rejected.count() / requests.len();
+    require!(rejected <= 8, "{rejected} % of the requests were rejected");
+    Ok(())
+}
+
+/// A tenant without a backlog gets 429s of its own, which look like those of a shared limit.
+pub fn check_limited_light_tenant(case: &mut Case) -> Verdict {
+    let mut streams = vec![backlog(0, 30)];
+    streams.extend((1..=case.pick(&[5, 25])).map(|key| backlog(key, 2)));
+    streams.push(Stream {
+        keys: 100..101,
+        interval: case.pick(&[300, 800]),
+        fault: Some(Fault {
+            failure: Failure::Status(429),
+            affects: Affected::Requests(case.pick(&[5, 15])),
+            period: FOREVER,
+        }),
+        ..Stream::healthy(SECOND..SECONDS * SECOND)
+    });
+    let tasks = run(case, streams);
+
+    let used = percent_used(&tasks[..1], 30);
+    require!(used >= 78, "the faster tenant used {used} % of its limit");
+    Ok(())
+}
+
+/// Most tenants may send one request a second, without a burst.
+pub fn check_slow_tenants(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[10, 30]);
+    let mut streams = vec![backlog(0, per_second)];
+    streams.extend((1..=case.pick(&[15, 25])).map(|key| Stream {
+        capacity: Some(Capacity::SmallBucket {
+            per_second: 1,
+            burst: 0,
+            status: 429,
+        }),
+        ..backlog(key, 1)
+    }));
+    let tasks = run(case, streams);
+
+    let used = percent_used(&tasks[..1], per_second);
+    require!(used >= 50, "the faster tenant used {used} % of its limit");
+    Ok(())
+}
+
 /// Each tenant may run one request at a time, and gets 429 for a second one.
 pub fn check_limits_on_concurrency(case: &mut Case) -> Verdict {
     let (tenants, per_second) = case.pick(&[(15, 2), (40, 5)]);

@@ -137,6 +137,10 @@ impl Delivery for Receivers {
             });
         }
 
+        if receiver.lock().unwrap().stream.blocks_for > 0 {
+            return Box::pin(Receiver::block_and_serve(receiver, task, call, start).map(Ok));
+        }
+
         if transit.is_zero() {
             return Box::pin(Receiver::serve(receiver, task, call, start).map(Ok));
         }
@@ -240,6 +244,29 @@ impl Receiver {
                 ..result
             }
         })
+    }
+
+    /// Handles a request that has to get through the host's event loop first, even to be rejected.
+    async fn block_and_serve(
+        shared: Arc<Mutex<Receiver>>,
+        task: usize,
+        call: DeliveryRequest,
+        start: Instant,
+    ) -> DeliveryResult {
+        let host = shared.lock().unwrap().host.clone();
+        let stream = shared.lock().unwrap().stream.clone();
+
+        let connection = host.connect(call.node);
+        let is_accepted = connection == ConnectionAge::Reused || !stream.accepts_slowly;
+        host.block_event_loop(is_accepted, Duration::from_millis(stream.blocks_for))
+            .await;
+
+        // The rest of the request uses the same connection.
+        host.keep_alive(call.node);
+        DeliveryResult {
+            connection,
+            ..Receiver::serve(shared, task, call, start).await
+        }
     }
 
     /// Handles a request for which there may be no room in the listen queue.

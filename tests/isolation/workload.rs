@@ -53,6 +53,10 @@ pub struct Stream {
     pub timeout: u64,
     /// The longest time that a request takes to reach the receiver. It mixes the bursts of several nodes.
     pub transit: u64,
+    /// How long each request blocks the event loop of its host before it is accepted or rejected.
+    pub blocks_for: u64,
+    /// Whether that loop accepts only one new connection in each turn.
+    pub accepts_slowly: bool,
     pub latency: Latency,
     /// Whether the receiver keeps a connection open for further requests.
     pub keeps_alive: bool,
@@ -76,6 +80,8 @@ impl Stream {
             backoff: None,
             timeout: 10 * SECOND,
             transit: 0,
+            blocks_for: 0,
+            accepts_slowly: false,
             latency: Latency::Fixed(20),
             keeps_alive: true,
             capacity: None,

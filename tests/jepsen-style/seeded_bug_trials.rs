@@ -228,7 +228,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::MildOverloadCostsAttempts
         | Bug::BadTasksExcused
         | Bug::BacklogCostsAttempts
-        | Bug::OutageStartsTrial
         | Bug::RejectionsExcusedForever
         | Bug::CrashesExcused
         | Bug::DownPathExcused
@@ -299,7 +298,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::BrokenPathGetsRoom
         | Bug::BacklogAwaitsLongGuests
         | Bug::OutageTakenForCollisions
-        | Bug::GrowthOfPeersEndsBound
         | Bug::DrainedQueueTakenForRateLimit
         | Bug::BurstKillsTasksOfOtherPaths
         | Bug::FloodResumesAfterTrial
@@ -319,9 +317,20 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::BriefErrorsRemembered
         | Bug::HelpfulThrottleReleased
         | Bug::QueueTakenForSlowTasks
+        | Bug::BacklogAwaitsDeaths
+        | Bug::TrialIgnoresPeers
+        | Bug::TrialIgnoresQueue
+        | Bug::FutileTrialBecomesLimit
+        | Bug::SharedLimitUnnoticed
+        | Bug::SlowTenantsHoldAll
+        | Bug::RejectionsUseUpSharedRate
         | Bug::RefusalUnnoticed => &[Isolation],
-        // The models do not slow down with the load on the CPU, which is what makes a bound too large.
-        Bug::OversizedBoundBursts => &[Tests("executor::flow::controller::queue_bound")],
+        // In the models, other conditions for a trial fail first.
+        Bug::OutageStartsTrial | Bug::ShortBacklogGetsTrial => {
+            &[Tests("executor::flow::controller::trial_schedule")]
+        }
+        Bug::TrialIgnoresSlowErrors => &[Tests("executor::flow::controller::rate_trial")],
+        Bug::BurstTakenForPool => &[Tests("executor::flow::controller::throttle::judgement")],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // Only unit tests can catch this bug, because no task is purged during a harness run.
         Bug::RetireDropsPending => &[STATE_MACHINE],

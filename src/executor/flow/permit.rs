@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::controller::Admission;
-use super::gates::{DYNAMIC_THRESHOLD, Gate, GatePass};
+use super::gates::{Circumstances, DYNAMIC_THRESHOLD, Gate, GatePass};
 use super::handover::Grant;
 use super::key::GateKind;
 use super::slots::HEADROOM_DIVISOR;
@@ -139,16 +139,31 @@ impl Flows {
             origin.large_bytes -= permit.large_bytes;
         }
 
-        let has_met_full_pool = self.leave_pool(key, permit.occupancy, feedback.signal(), now.1);
+        let signal = feedback.signal();
+        let circumstances = Circumstances {
+            is_inconclusive: self.leave_pool(key, permit.occupancy, signal, now.1),
+            waiting: if signal.is_rejection() {
+                self.backlog_length(key)
+            } else {
+                0
+            },
+        };
         self.return_grant(key, permit.grant, &feedback, now);
         self.gates.leave(
             (key, Seq(permit.seq), permit.pass),
             feedback,
-            has_met_full_pool,
+            circumstances,
             &self.limits,
             now,
         );
         self.wake_gates_of(key, now.1);
+    }
+
+    fn backlog_length(&self, key: &FlowKey) -> usize {
+        match self.flows.get(&key.hash) {
+            Some(flow) if flow.is_backlog => flow.queue.len(),
+            _ => 0,
+        }
     }
 
     /// Returns whether starting the attempt would stay within the limit on the total size of tasks

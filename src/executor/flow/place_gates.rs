@@ -118,9 +118,9 @@ impl Flows {
         let endpoint = self.gates.scopes.get(&key.sender())?;
 
         // If the endpoint has never met a full pool, the guests have errors of their own.
-        let shares_pool = endpoint.rejection_runs.suggest_full_pool(now)
+        let has_met_full_pool = endpoint.rejection_runs.suggest_full_pool(now)
             || bugs::on(Bug::HealthyEndpointLeavesRoom);
-        (shares_pool && endpoint.in_flight >= concurrency as usize).then(|| Gate {
+        (has_met_full_pool && endpoint.in_flight >= concurrency as usize).then(|| Gate {
             id: key.sender().gate(GateKind::Room),
             admission: Admission::AfterDelivery,
         })

@@ -217,6 +217,7 @@ mod tests {
                     signal: Signal::Unavailable,
                     has_neighbours: false,
                     has_peers: false,
+                    waiting: 0,
                     took: Duration::ZERO,
                     now: Duration::from_secs(*second),
                     wall: crate::model::Time(0),

@@ -26,7 +26,7 @@ const RECOVERY_SUCCESSES: u32 = 20;
 /// From this many rejected first attempts in a row, and until the recovery from a flood, requests start
 /// this far apart. A flood then shows after a few of them, and not after all slots have been used again.
 const SPACED_AFTER_REJECTIONS: u32 = 5;
-pub(super) const SPACING: Duration = Duration::from_millis(5);
+const SPACING: Duration = Duration::from_millis(5);
 /// Tasks with a single attempt would die in the first flood, so they are spaced out while this many are in
 /// flight. That delays a burst of them by at most 280 ms.
 const SPACED_SINGLE_ATTEMPTS: Range<u32> = 8..64;
@@ -38,7 +38,7 @@ pub(super) struct FloodDetector {
     first_attempts: RejectionRun,
     aftermath: Option<Box<Aftermath>>,
     remembered_until: Duration,
-    last_start: Duration,
+    pub last_start: Duration,
 }
 
 /// The time between a flood and the recovery.

@@ -3,10 +3,8 @@
 //! Such a receiver may serve most requests, so its errors alone look like those of broken backends.
 //! But every request that it does serve has had to wait.
 
-use std::ops::Range;
 use std::time::Duration;
 
-use super::queue_trials::QueueTrials;
 use super::{Concurrency, Observation};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
@@ -37,9 +35,10 @@ const STANDING_EVIDENCE: f64 = 2.0;
 const STANDING_TIME: Duration = Duration::from_secs(1);
 /// Latencies are even if their mean is at least this share of the typical one.
 const EVEN_LATENCY_SHARE: f64 = 2.0 / 3.0;
-/// A receiver has been down if nothing has succeeded for this many round trips, and at least this long.
-const SILENCE_ROUNDS: u32 = 2;
-const SILENCE_MIN: Duration = Duration::from_secs(3);
+/// After a limit has failed to end the errors, a flood starts no other for this long, or for this many round trips
+/// if that is longer.
+const PAUSE_MIN: Duration = Duration::from_secs(10);
+const PAUSE_ROUNDS: u32 = 4;
 /// A repeated flood of quicker requests is left to a rate limit.
 const FLOOD_LATENCY_MIN: Duration = Duration::from_millis(300);
 
@@ -95,7 +94,7 @@ pub(super) struct QueueDetector {
     normal: f64,
     waits: Option<Waits>,
     rejections: RejectionExcess,
-    trials: QueueTrials,
+    floods_ignored_until: Duration,
 }
 
 impl QueueDetector {
@@ -107,19 +106,15 @@ impl QueueDetector {
         is_flood_repeated: bool,
     ) -> Option<Duration> {
         if seen.signal == Signal::Success {
-            if self.has_been_silent(seen.now) {
-                self.trials.forget_rejections();
-            }
             self.forget_gradually(seen.now);
             self.on_success(seen);
         }
         self.correct_normal(seen, concurrency);
-        self.trials.record(seen);
 
         let are_many_rejected =
             !seen.standing.kind.is_retry() && self.rejections.reaches(MANY_REJECTIONS, seen);
 
-        let may_try = self.successes > 0 && !self.trials.is_paused(seen.now);
+        let may_try = self.successes > 0 && seen.now >= self.floods_ignored_until;
         if is_flood_repeated && may_try {
             return Some(self.round_trip());
         }
@@ -135,15 +130,7 @@ impl QueueDetector {
             return None;
         }
 
-        if self.is_standing() {
-            return longest;
-        }
-
-        // A receiver that serves nothing is down.
-        let round_trip = self.round_trip();
-        let is_serving = seen.now <= self.last_success + round_trip.max(STANDING_TIME);
-        let is_plausible = is_serving && self.could_all_have_waited();
-        (is_plausible && self.trials.is_due(round_trip, seen.now)).then_some(round_trip)
+        if self.is_standing() { longest } else { None }
     }
 
     /// Records a success without raising the normal latency. A limit keeps the queue short, not empty.
@@ -173,17 +160,15 @@ impl QueueDetector {
         self.successes == 0 || self.round_trip() >= FLOOD_LATENCY_MIN
     }
 
-    /// Takes note that a limit holds the first attempts.
-    pub fn on_limited(&mut self) {
-        self.trials.forget_rejections();
-    }
-
-    /// Takes the current latency for normal, because the rejections have outlasted a `trial`.
-    pub fn accept_latency(&mut self, trial: Range<Duration>) {
+    /// Takes the current latency for normal, because the rejections have outlasted a limit.
+    pub fn accept_latency(&mut self, now: Duration) {
         self.normal = self.typical();
         self.waits = None;
-        self.trials
-            .on_failure(Duration::from_secs_f64(self.normal), trial);
+        self.ignore_floods(now);
+    }
+
+    pub fn ignore_floods(&mut self, now: Duration) {
+        self.floods_ignored_until = now + PAUSE_MIN.max(PAUSE_ROUNDS * self.round_trip());
     }
 
     /// Returns how long a success typically takes, or zero before the first.
@@ -196,16 +181,10 @@ impl QueueDetector {
         self.squares / self.seconds.max(f64::MIN_POSITIVE)
     }
 
-    /// A full queue delays every request, so it cannot explain a mix of quick and slow ones.
-    fn could_all_have_waited(&self) -> bool {
+    /// Returns whether the successes are not a mix of quick and slow ones.
+    pub fn are_latencies_even(&self) -> bool {
         self.seconds >= EVEN_LATENCY_SHARE * self.weights * self.typical()
             || bugs::on(Bug::MixedLatenciesStartTrial)
-    }
-
-    /// A full queue keeps producing successes, so rejections without any are those of an outage.
-    fn has_been_silent(&self, now: Duration) -> bool {
-        let silence = SILENCE_MIN.max(SILENCE_ROUNDS * self.round_trip());
-        self.successes > 0 && now > self.last_success + silence && !bugs::on(Bug::OutageStartsTrial)
     }
 
     fn is_standing(&self) -> bool {
@@ -278,6 +257,7 @@ pub(super) mod tests {
             signal,
             has_neighbours: false,
             has_peers: false,
+            waiting: 0,
             took: Duration::from_millis(took),
             now: Duration::from_millis(now),
             wall: crate::model::Time(now),
@@ -372,17 +352,21 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn silence_is_two_round_trips_and_at_least_three_seconds() {
-        let silent_after = |latency| {
+    fn floods_are_ignored_for_ten_seconds_or_four_round_trips_after_a_useless_limit() {
+        let heeded_at = |latency| {
             let mut detector = QueueDetector::default();
-            detector.on_success(&result(Signal::Success, latency, 10_000));
+            detector.on_success(&result(Signal::Success, latency, 0));
+            detector.accept_latency(Duration::ZERO);
 
-            let is_silent =
-                |wait: &u64| detector.has_been_silent(Duration::from_millis(10_000 + wait));
-            (1..20_000).step_by(100).find(is_silent)
+            (0..60).find(|second| {
+                let seen = result(Signal::Unavailable, 1, 1_000 * second);
+                detector
+                    .record(&seen, Concurrency::default(), true)
+                    .is_some()
+            })
         };
 
-        assert_eq!(silent_after(100), Some(3_001));
-        assert_eq!(silent_after(4_000), Some(8_001));
+        assert_eq!(heeded_at(1_000), Some(10));
+        assert_eq!(heeded_at(4_000), Some(16));
     }
 }

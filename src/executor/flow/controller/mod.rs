@@ -17,9 +17,10 @@ mod full_queue;
 mod pace;
 mod pool_size;
 mod queue_bound;
-mod queue_trials;
+mod rate_trial;
 mod takeover;
 mod throttle;
+mod trial_schedule;
 mod unanswered;
 mod window;
 
@@ -167,12 +168,18 @@ pub(super) struct Observation {
     pub has_neighbours: bool,
     /// Whether other nodes send to the same receivers.
     pub has_peers: bool,
+    /// If the delivery was rejected, how many attempts were in the backlog of its flow.
+    pub waiting: usize,
     pub took: Duration,
     pub now: Duration,
     pub wall: Time,
 }
 
 impl Observation {
+    pub fn has_backlog(&self) -> bool {
+        self.waiting > 0
+    }
+
     fn started(&self) -> Duration {
         self.now.saturating_sub(self.took)
     }
@@ -226,11 +233,19 @@ impl Members {
 pub(super) struct Ticket {
     is_probe: bool,
     pub is_throttled: bool,
+    /// The milliseconds since the start of the previous delivery of the scope, up to about a minute.
+    gap_millis: u16,
     /// How many of the scope's deliveries were in flight, and how many had ended, at its start.
     ahead: u32,
     ended: u32,
     /// What its success would add to the baseline.
     concurrency: u32,
+}
+
+impl Ticket {
+    fn gap(self) -> Duration {
+        Duration::from_millis(self.gap_millis.into())
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -287,6 +302,15 @@ impl Controller {
     /// one of them has just been rejected.
     pub fn is_serving_burst(&self) -> bool {
         self.crowding.is_burst_unexplained() && self.throttle.in_flight() > 1
+    }
+
+    /// Returns whether a result is a 429 for a healthy scope that sends little. This comes before
+    /// [`Controller::on_end`].
+    pub fn is_rejected_at_light_load(&self, ticket: Ticket, seen: &Observation) -> bool {
+        seen.signal == Signal::RateLimited
+            && self.last_success.is_some()
+            && self.breaker.failures_in_a_row() == 0
+            && self.throttle.has_light_load(ticket, seen)
     }
 
     pub fn on_end(&mut self, ticket: Ticket, mut seen: Observation, settings: &BreakerSettings) {

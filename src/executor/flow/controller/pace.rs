@@ -21,7 +21,7 @@ use crate::executor::flow::target_feedback::Signal;
 use crate::raft::random_below;
 
 /// The bounds of the rate, per second.
-const RATE_MIN: f64 = 1.0;
+pub(super) const RATE_MIN: f64 = 1.0;
 const RATE_MAX: f64 = 1e6;
 const ROUND_TIME: Duration = Duration::from_secs(1);
 /// A round is long enough to expect this many accepted requests.
@@ -88,6 +88,9 @@ pub(super) struct Pace {
     last_rejection: Duration,
     since: Duration,
     pub pool: PoolDetector,
+    /// A rate of accepted requests that stays fixed until a certain time, or zero (`throttle/sharing.rs`).
+    cap: f64,
+    capped_until: Duration,
     /// The wall clock minus the monotonic clock, in milliseconds.
     clock_offset: u64,
 }
@@ -116,10 +119,21 @@ impl Pace {
             last_rejection: rejected.now,
             since: rejected.now,
             pool: PoolDetector::default(),
+            cap: 0.0,
+            capped_until: Duration::ZERO,
             clock_offset: rejected
                 .wall
                 .0
                 .wrapping_sub(rejected.now.as_millis() as u64),
+        }
+    }
+
+    /// Returns a rate that grows slowly from the start, because the receiver's capacity has been measured.
+    pub fn near_capacity(per_second: u32, seen: &Observation) -> Pace {
+        Pace {
+            good_rounds: 0,
+            is_searching: false,
+            ..Pace::new(per_second, seen)
         }
     }
 
@@ -138,9 +152,14 @@ impl Pace {
         }
     }
 
-    /// The step by which the rate keeps trying to leave its minimum does not count.
-    pub fn is_at_minimum(&self) -> bool {
-        self.rate <= 1.1 * RATE_MIN + GROWTH_STEP
+    pub fn cap(&mut self, rate: f64, until: Duration) {
+        self.cap = rate.max(RATE_MIN);
+        self.capped_until = until;
+        self.rate = self.cap;
+    }
+
+    pub fn is_capped(&self, now: Duration) -> bool {
+        now < self.capped_until
     }
 
     pub fn is_due_to_429s(&self) -> bool {
@@ -237,7 +256,12 @@ impl Pace {
 
     pub fn on_end(&mut self, seen: &Observation) {
         let in_lull = f64::from(self.is_lull(seen.started()));
-        if seen.signal == Signal::Unsent {
+
+        // A 429 that a member's own limit explains has used none of what the members share.
+        let is_free = seen.signal == Signal::Inconclusive
+            && self.is_capped(seen.now)
+            && !bugs::on(Bug::RejectionsUseUpSharedRate);
+        if seen.signal == Signal::Unsent || is_free {
             self.limiter.refund(self.spacing());
         }
         if matches!(seen.signal, Signal::Unsent | Signal::Inconclusive) {
@@ -293,6 +317,12 @@ impl Pace {
             self.speed_up(round);
         }
         self.rate = self.rate.clamp(RATE_MIN, RATE_MAX);
+        if self.is_capped(now) {
+            self.rate = self.cap;
+        } else if self.cap > 0.0 {
+            // A member that can go faster must show that before the next cap is measured.
+            self.rate = 2.0 * std::mem::take(&mut self.cap);
+        }
 
         self.lull_rate = if round.rejected > 0.0 || now < self.last_rejection + LULL_NEEDED_FOR {
             RATE_MIN.max(LULL_RATE * round.accepted() / elapsed)
@@ -357,6 +387,7 @@ mod tests {
         Observation {
             has_neighbours: false,
             has_peers: false,
+            waiting: 0,
             member: ms,
             standing: Standing::of_task(AttemptKind::First),
             signal: Signal::RateLimited,

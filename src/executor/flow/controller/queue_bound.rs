@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use super::flood::SPACING;
 use super::full_queue::{MANY_REJECTIONS, RejectionExcess};
 use super::{Admission, Concurrency, Observation, PROBE_PATIENCE};
 use crate::bugs::{self, Bug};
@@ -111,12 +110,6 @@ impl QueueBound {
 
     pub fn on_start(&mut self, now: Duration) {
         self.last_start = now;
-
-        // If the size is too large, rejections leave many slots free. They must not all be refilled at once.
-        let may_be_too_large = self.is_on_trial() && !self.rejections.is_made_up();
-        if may_be_too_large && !bugs::on(Bug::OversizedBoundBursts) {
-            self.paused_until = now + SPACING.min(self.round_trip / self.size);
-        }
     }
 
     /// Returns the time after which a delivery has most likely ended.
@@ -168,7 +161,7 @@ impl QueueBound {
             OVERFLOW_REJECTIONS
         };
         if self.rejections.reaches(threshold, seen) {
-            self.on_overflow(concurrency, seen);
+            self.on_overflow(concurrency, seen.now);
         }
     }
 
@@ -238,16 +231,11 @@ impl QueueBound {
         }
     }
 
-    fn on_overflow(&mut self, concurrency: Concurrency, seen: &Observation) {
-        let now = seen.now;
+    fn on_overflow(&mut self, concurrency: Concurrency, now: Duration) {
         let has_grown = 4 * self.size >= 5 * self.size_after_cut;
         let trial_end = self.last_cut + TRIAL_TIME_MIN.max(TRIAL_ROUNDS * self.round_trip);
 
-        // The other nodes may have grown, even if this one has not.
-        let may_have_grown =
-            has_grown || (seen.has_peers && !bugs::on(Bug::GrowthOfPeersEndsBound));
-
-        if self.has_ended_errors() || (may_have_grown && !self.is_on_trial()) {
+        if self.has_ended_errors() || (has_grown && !self.is_on_trial()) {
             self.slight_cuts = u32::from(self.is_latency_flat());
             self.cut(concurrency, now);
         } else if (1..SLIGHT_CUTS_MAX).contains(&self.slight_cuts) {
@@ -360,22 +348,6 @@ mod tests {
 
         assert_eq!(size_after(499), 8);
         assert_eq!(size_after(500), 40);
-    }
-
-    #[test]
-    fn requests_start_5_ms_apart_while_an_unproven_size_leads_to_rejections() {
-        let mut bound = QueueBound::new(with_in_flight(60), Duration::from_secs(1), Duration::ZERO);
-        let mut admission_after = |signal, millis| {
-            bound.on_end(&result(signal, 1, millis), with_in_flight(10));
-
-            let now = Duration::from_millis(millis + 500);
-            bound.on_start(now);
-            bound.admission(10, now)
-        };
-
-        assert!(admission_after(Signal::Success, 0) == Admission::Now);
-        let spaced = Admission::At(Duration::from_millis(1_505));
-        assert!(admission_after(Signal::Unavailable, 1_000) == spaced);
     }
 
     #[test]

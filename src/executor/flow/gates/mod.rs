@@ -3,6 +3,8 @@
 
 mod results;
 
+pub(super) use results::Circumstances;
+
 use std::sync::Arc;
 use std::time::Duration;
 

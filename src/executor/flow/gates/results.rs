@@ -10,6 +10,15 @@ use crate::executor::flow::target_feedback::Signal;
 use crate::executor::flow::{FlowKey, FlowLimits, TargetFeedback};
 use crate::model::{Seq, Time};
 
+/// What the queues know about the result of a delivery.
+#[derive(Clone, Copy)]
+pub(in crate::executor::flow) struct Circumstances {
+    /// Whether it must count against no scope.
+    pub is_inconclusive: bool,
+    /// If it is a rejection, how many attempts are in the backlog of its flow.
+    pub waiting: usize,
+}
+
 /// What the controllers of a delivery's scopes have made of its result.
 #[derive(Clone, Copy, Default)]
 struct Findings {
@@ -47,12 +56,12 @@ impl Gates {
         if is_down { Signal::Error } else { signal }
     }
 
-    /// Records the end of the delivery of task `seq`. An inconclusive result counts against no scope.
+    /// Records the end of the delivery of task `seq`.
     pub fn leave(
         &mut self,
         (key, seq, pass): (&FlowKey, Seq, GatePass),
         mut feedback: TargetFeedback,
-        is_inconclusive: bool,
+        circumstances: Circumstances,
         limits: &FlowLimits,
         (wall, now): (Time, Duration),
     ) {
@@ -61,7 +70,7 @@ impl Gates {
         self.update_accept_queue(key, limits, pass.started, &feedback, now);
 
         let mut signal = self.judge_url(key, pass.position, &feedback, now);
-        if is_inconclusive {
+        if circumstances.is_inconclusive {
             signal = Signal::Inconclusive;
         }
 
@@ -70,6 +79,7 @@ impl Gates {
             has_neighbours: pass.tickets[0].is_throttled
                 && in_flight(key.origin()) > in_flight(key.path()),
             has_peers: self.has_peers,
+            waiting: circumstances.waiting,
             member: seq.0,
             standing: Standing::of_task(key.kind),
             signal,
@@ -151,6 +161,9 @@ impl Gates {
     ) -> Findings {
         let mut findings = Findings::default();
         let mut is_explained = false;
+        let mut is_rejected_at_light_load = false;
+        let is_backlog_rejected =
+            seen.signal == Signal::RateLimited && seen.has_backlog() && !key.kind.is_retry();
 
         for (depth, id) in key.scopes().iter().enumerate() {
             let Some(scope) = self.scopes.get_mut(id) else {
@@ -174,6 +187,17 @@ impl Gates {
                 findings.others_overloaded_at = findings.others_overloaded_at.max(Some(at));
             }
             controller.breaker.takeover.on_end(&seen, depth == 0);
+
+            if depth == 0 {
+                is_rejected_at_light_load = controller.is_rejected_at_light_load(ticket, &seen);
+            } else if is_rejected_at_light_load {
+                controller.throttle.on_light_member_rejected(&seen);
+            } else if is_backlog_rejected {
+                let member = key.scopes()[depth - 1].0;
+                controller
+                    .throttle
+                    .on_busy_member_rejected(member, seen.now);
+            }
 
             if is_explained || is_excused(seen.signal, *id == scope.origin) {
                 let excused = Observation {

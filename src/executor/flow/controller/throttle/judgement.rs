@@ -20,8 +20,23 @@ const LOW_RATE: f64 = 10.0;
 const SETTLING_TIME: Duration = Duration::from_secs(30);
 /// A rate limit is replaced only if it leaves this many of a pool's places idle on average.
 const IDLE_PLACES_MIN: f64 = 1.0 / 3.0;
+/// It must also use this share of them, or it would not have reached their number.
+const USED_SHARE_MIN: f64 = 0.25;
 /// The period over which the rate before a limit is measured.
 const STEADY_PERIOD: Duration = Duration::from_secs(10);
+
+/// Returns whether a receiver may have this many places, given how many a rate limit uses on average.
+fn is_plausible_pool(places: u32, used: f64) -> bool {
+    let places = f64::from(places);
+
+    // Evenly spaced requests of even latency make a strict rate limit look like a pool that is always full.
+    let has_idle_places = used + IDLE_PLACES_MIN < places || bugs::on(Bug::RateLimitTakenForPool);
+
+    // The requests of a burst may still have been in flight when a rate limit rejected later ones.
+    let is_in_use = used >= USED_SHARE_MIN * places || bugs::on(Bug::BurstTakenForPool);
+
+    has_idle_places && is_in_use
+}
 
 impl Throttle {
     /// Releases the tasks with attempts to spare if even a low rate does not end the errors.
@@ -70,13 +85,10 @@ impl Throttle {
             return;
         };
 
-        // Evenly spaced requests of even latency make a strict rate limit look like a pool that is always full.
         let round_trip = self.queue.round_trip();
         let places_used =
             f64::from(self.successes.max(SECOND, seen.now)) * round_trip.as_secs_f64();
-        let has_idle_places = places_used + IDLE_PLACES_MIN < f64::from(places)
-            || bugs::on(Bug::RateLimitTakenForPool);
-        if has_idle_places && !bugs::on(Bug::PoolTakenForRateLimit) {
+        if is_plausible_pool(places, places_used) && !bugs::on(Bug::PoolTakenForRateLimit) {
             let bound = QueueBound::for_pool(places, concurrency, round_trip, seen.now);
             limit.kind = LimitKind::Queue(bound);
         }
@@ -92,9 +104,6 @@ impl Throttle {
         let now = seen.now;
         let holds_first_attempts = |limit: &Limit| limit.coverage.includes(AttemptKind::First);
         let is_limited = self.limit.as_deref().is_some_and(holds_first_attempts);
-        if is_limited {
-            self.queue.on_limited();
-        }
 
         if let Some(limit) = &mut self.limit
             && let LimitKind::Queue(bound) = &mut limit.kind
@@ -107,7 +116,7 @@ impl Throttle {
             if !bound.is_useless {
                 return;
             }
-            self.queue.accept_latency(limit.since..now);
+            self.queue.accept_latency(now);
 
             // Broken backends cause no flood and look like no pool, so a rate limit is probably needed.
             let was_overloaded = self.flood.is_remembered(now) || bound.is_for_pool();
@@ -141,7 +150,7 @@ impl Throttle {
             .evidence
             .as_deref()
             .is_some_and(Evidence::has_enough_members);
-        if has_window || !has_enough_members {
+        if has_window || self.is_trying_rate() || !has_enough_members {
             return;
         }
 
@@ -156,6 +165,12 @@ impl Throttle {
         self.successes.increment(SECOND, seen.now);
         self.steady_successes.increment(STEADY_PERIOD, seen.now);
         let class = self.class_of(seen.standing, seen.now);
+        if class == Class::Overloaded
+            && let Some(sharing) = &mut self.sharing
+        {
+            sharing.on_success(seen.now);
+        }
+
         let excess = self
             .evidence
             .as_ref()
@@ -279,5 +294,16 @@ impl Throttle {
         if is_timeout == matches!(limit.kind, LimitKind::Concurrency(_)) {
             limit.last_reached = now;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pool_is_at_least_a_quarter_used_and_has_a_third_of_a_place_idle() {
+        let verdicts = [1.9, 2.0, 7.6, 7.7].map(|used| is_plausible_pool(8, used));
+        assert_eq!(verdicts, [false, true, true, false]);
     }
 }

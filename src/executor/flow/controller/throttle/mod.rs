@@ -6,19 +6,24 @@
 
 mod judgement;
 mod own_limits;
+mod release_schedule;
+mod sharing;
+mod trial_runs;
 
 pub(super) use own_limits::OwnLimit;
-mod release_schedule;
 
 use std::time::Duration;
 
 use self::release_schedule::ReleaseSchedule;
+use self::sharing::Sharing;
 use super::coverage::Coverage;
 use super::evidence::{Class, Evidence, MEMORY};
 use super::flood::FloodDetector;
 use super::full_queue::QueueDetector;
 use super::pace::Pace;
 use super::queue_bound::QueueBound;
+use super::rate_trial::RateTrial;
+use super::trial_schedule::TrialSchedule;
 use super::window::{Baseline, Window};
 use super::{Admission, Concurrency, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
@@ -56,6 +61,10 @@ pub(in crate::executor::flow) struct Throttle {
     baseline: Baseline,
     queue: QueueDetector,
     flood: FloodDetector,
+    /// `None` until the first error that may be due to load. Only the narrowest scope makes trials.
+    trials: Option<Box<TrialSchedule>>,
+    /// `None` until the backlog of a member gets a 429.
+    sharing: Option<Box<Sharing>>,
     /// How many first attempts may be rejected before they count.
     credit: u32,
     in_flight: u32,
@@ -79,7 +88,7 @@ struct Limit {
     last_reached: Duration,
     /// The successes per second before the limit, until that rate is restored.
     earlier_rate: Option<f64>,
-    /// Whether it is a rate limit that has followed a flood, so that other nodes may take most of the rate.
+    /// Whether it is a rate limit that has followed a flood or a trial, so that other nodes may take most of the rate.
     may_be_starved: bool,
 }
 
@@ -99,6 +108,14 @@ impl Limit {
             may_be_starved: false,
         }
     }
+
+    /// Returns a limit that covers all attempts of the narrowest scope.
+    fn for_all_tasks(kind: LimitKind, now: Duration) -> Box<Limit> {
+        let mut limit = Limit::new(kind, now);
+        limit.covers_class[Class::New as usize] = true;
+        limit.coverage.add_all();
+        Box::new(limit)
+    }
 }
 
 #[derive(Debug)]
@@ -106,6 +123,7 @@ enum LimitKind {
     Rate(Pace),
     Concurrency(Window),
     Queue(QueueBound),
+    Trial(RateTrial),
 }
 
 impl Throttle {
@@ -128,6 +146,7 @@ impl Throttle {
                 self.in_flight >= bound.size || now < limit.last_reached + end_after
             }
             LimitKind::Rate(_) => now < limit.last_reached + END_AFTER,
+            LimitKind::Trial(trial) => now < trial.deadline(),
         };
         self.limit.as_deref().filter(is_needed)
     }
@@ -145,6 +164,7 @@ impl Throttle {
     pub fn allowance(&self, now: Duration) -> Option<Allowance> {
         Some(match &self.active_limit(now)?.kind {
             LimitKind::Rate(pace) => Allowance::PerSecond(pace.rate()),
+            LimitKind::Trial(trial) => Allowance::PerSecond(trial.rate()),
             LimitKind::Concurrency(window) => Allowance::InFlight(window.size),
             LimitKind::Queue(bound) => Allowance::QueuePlaces(bound.size),
         })
@@ -157,10 +177,11 @@ impl Throttle {
         let class = self.class_of(standing, now);
         let applies = limit.covers_class[class as usize]
             && class != Class::Healthy
-            && !limit.gives_way_to(standing.own_limit)
+            && !limit.gives_way_to(standing.own_limit, now)
             && limit.coverage.includes(standing.kind);
         applies.then(|| match &limit.kind {
             LimitKind::Rate(pace) => pace.admission(now),
+            LimitKind::Trial(trial) => trial.admission(now),
             LimitKind::Concurrency(window) => {
                 window.admission(standing, self.limited_in_flight, now)
             }
@@ -197,7 +218,7 @@ impl Throttle {
             .is_some_and(|limit| match &limit.kind {
                 LimitKind::Rate(pace) => pace.is_near_minimum(),
                 LimitKind::Concurrency(_) => true,
-                LimitKind::Queue(_) => false,
+                LimitKind::Queue(_) | LimitKind::Trial(_) => false,
             })
     }
 
@@ -350,9 +371,11 @@ impl Throttle {
             self.limit = None;
         }
         let is_limited = self.admission(standing, now).is_some();
+        let gap = now.saturating_sub(self.flood.last_start);
         let ticket = Ticket {
             is_probe: false,
             is_throttled: is_limited,
+            gap_millis: u16::try_from(gap.as_millis()).unwrap_or(u16::MAX),
             ahead: self.in_flight,
             ended: self.ended,
             concurrency: self.baseline.provable(self.in_flight + 1),
@@ -365,6 +388,7 @@ impl Throttle {
             Some(LimitKind::Rate(pace)) if is_limited => pace.on_start(now),
             Some(LimitKind::Concurrency(window)) if is_limited => window.on_start(now),
             Some(LimitKind::Queue(bound)) if is_limited => bound.on_start(now),
+            Some(LimitKind::Trial(trial)) if is_limited => trial.on_start(now),
             _ => {}
         }
         ticket
@@ -404,7 +428,8 @@ impl Throttle {
             Some(LimitKind::Concurrency(window)) => {
                 window.awaits_success &= seen.signal != Signal::Success
             }
-            Some(LimitKind::Queue(_)) | None => {}
+            Some(LimitKind::Trial(trial)) if !was_limited => trial.on_unpaced_end(seen),
+            Some(LimitKind::Queue(_) | LimitKind::Trial(_)) | None => {}
         }
 
         let concurrency = self.concurrency_of(ticket);
@@ -413,6 +438,10 @@ impl Throttle {
             self.bound_pool(seen, concurrency);
         }
         self.judge_queue(seen, concurrency, is_flood_repeated);
+        if was_limited {
+            self.conclude_trial(seen);
+        }
+        self.start_trial_if_due(seen, concurrency);
 
         if seen.signal == Signal::Success {
             self.baseline.record(ticket.concurrency, seen.took);

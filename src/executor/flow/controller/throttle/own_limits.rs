@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use super::{Limit, LimitKind, SECOND, Throttle};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::controller::evidence::Class;
-use crate::executor::flow::controller::pace::Pace;
+use crate::executor::flow::controller::pace::{Pace, RATE_MIN};
 use crate::executor::flow::controller::queue_bound::QueueBound;
 use crate::executor::flow::controller::{Observation, Ticket};
 use crate::executor::flow::key::AttemptKind;
@@ -25,16 +24,23 @@ pub(in crate::executor::flow::controller) enum OwnLimit {
     Concurrency,
 }
 
+/// Returns whether a delivery has followed the previous one sooner than the lowest rate would let it.
+fn is_above_lowest_rate(ticket: Ticket) -> bool {
+    RATE_MIN * ticket.gap().as_secs_f64() < 1.0
+}
+
 impl Limit {
     /// Returns whether this limit leaves a member to its own.
-    pub(super) fn gives_way_to(&self, own_limit: Option<OwnLimit>) -> bool {
+    pub(super) fn gives_way_to(&self, own_limit: Option<OwnLimit>, now: Duration) -> bool {
         let LimitKind::Rate(pace) = &self.kind else {
             return false;
         };
 
         match own_limit {
             Some(OwnLimit::Concurrency) => {
-                pace.is_due_to_429s() && !bugs::on(Bug::SharedRateHoldsSlowJobs)
+                pace.is_due_to_429s()
+                    && !pace.is_capped(now)
+                    && !bugs::on(Bug::SharedRateHoldsSlowJobs)
             }
             Some(OwnLimit::Rate) => self.is_exhausted(),
             None => false,
@@ -42,7 +48,7 @@ impl Limit {
     }
 
     /// Returns whether 429s have driven the rate to about its minimum. Some members then have no quota left.
-    fn is_exhausted(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         let LimitKind::Rate(pace) = &self.kind else {
             return false;
         };
@@ -71,10 +77,10 @@ impl Throttle {
             return;
         }
 
-        // A retry may be rejected through its task's own fault.
-        let pace = Pace::new(self.successes.max(SECOND, seen.now), seen);
-        if !pace.is_at_minimum() && !seen.standing.kind.is_retry() {
-            self.start_own_limit(LimitKind::Rate(pace), seen);
+        let accepted = self.successes.max(SECOND, seen.now);
+        let is_too_slow = accepted == 1 && bugs::on(Bug::SlowTenantsHoldAll);
+        if seen.has_backlog() && accepted > 0 && is_above_lowest_rate(ticket) && !is_too_slow {
+            self.start_own_limit(LimitKind::Rate(Pace::new(accepted, seen)), seen);
         }
     }
 
@@ -103,10 +109,7 @@ impl Throttle {
     }
 
     fn start_own_limit(&mut self, kind: LimitKind, seen: &Observation) {
-        let mut limit = Limit::new(kind, seen.now);
-        limit.covers_class[Class::New as usize] = true;
-        limit.coverage.add_all();
-        self.limit = Some(Box::new(limit));
+        self.limit = Some(Limit::for_all_tasks(kind, seen.now));
     }
 
     /// Returns the limit that applies to such attempts, unless it has fallen too low to be of any more use.
@@ -122,7 +125,7 @@ impl Throttle {
         match &limit.kind {
             LimitKind::Rate(pace) if !pace.is_near_minimum() => Some(OwnLimit::Rate),
             LimitKind::Queue(_) => Some(OwnLimit::Concurrency),
-            LimitKind::Rate(_) | LimitKind::Concurrency(_) => None,
+            LimitKind::Rate(_) | LimitKind::Concurrency(_) | LimitKind::Trial(_) => None,
         }
     }
 
@@ -133,9 +136,9 @@ impl Throttle {
         };
 
         match &limit.kind {
-            LimitKind::Rate(pace) => !pace.is_at_minimum(),
+            LimitKind::Rate(_) => is_above_lowest_rate(ticket),
             LimitKind::Queue(_) => ticket.ahead > 0,
-            LimitKind::Concurrency(_) => false,
+            LimitKind::Concurrency(_) | LimitKind::Trial(_) => false,
         }
     }
 }
