@@ -594,7 +594,6 @@ bugs! {
     RetriesStayOnNode = "retries-stay-on-node",
     /// Seeded bug: a node that a receiver refuses keeps sending first attempts.
     RefusalUnnoticed = "refusal-unnoticed",
-
     /// Seeded bug: a backlog gets no trial of a lower rate until its tasks are about to die.
     BacklogAwaitsDeaths = "backlog-awaits-deaths",
     /// Seeded bug: a node ends its trial of a lower rate before the other nodes have begun theirs.
@@ -615,6 +614,7 @@ bugs! {
     RejectionsUseUpSharedRate = "rejections-use-up-shared-rate",
     /// Seeded bug: the burst that has led to a rate limit is taken for the size of a pool.
     BurstTakenForPool = "burst-taken-for-pool",
+
     // The executor and the rest of the I/O layer.
     /// Seeded bug: replaying the log after a restart dispatches old attempts again.
     ReplayFires = "replay-fires",

@@ -149,6 +149,7 @@ mod tests {
                 signal,
                 has_neighbours: false,
                 has_peers: false,
+                waiting: 0,
                 took: Duration::from_secs(seconds),
                 now: Duration::from_secs(10 * round + seconds),
                 wall: crate::model::Time(0),
