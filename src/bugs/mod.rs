@@ -14,6 +14,7 @@ compile_error!(
 );
 
 mod catalog;
+mod flow_control;
 
 pub use catalog::Bug;
 

@@ -45,7 +45,7 @@ impl ExecutorContext {
             let reference = prepared.reference;
             let monotonic = self.clock.steady();
             let mut core = self.lock();
-            let waited_for = core.wait_reason(key, reference);
+            let waited_for = core.wait_reason(key, reference, wall);
             let decision = core.try_start(key, reference, wall, monotonic);
             if let (StartDecision::Started, PlacementChoice::Remote(node)) =
                 (decision, &slot.choice)

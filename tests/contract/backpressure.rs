@@ -299,3 +299,31 @@ fn full_disk_rejects_only_submits() {
     let metrics = node.get("/metrics").expect(200).text();
     assert!(metrics.contains("horolog_disk_low 1"), "{metrics}");
 }
+
+#[test]
+fn cluster_targets_explains_the_eight_largest_holds() {
+    let node = Node::single(&[]);
+    let mut tasks = Vec::new();
+    for number in 0..10 {
+        let url = receiver().url(&format!("/hourly{number}"));
+        let endpoint = json!({ "url": url, "rate": "1/h" });
+        node.put(&format!("/v1/apps/shop/endpoints/e{number}"), &endpoint)
+            .expect(201);
+
+        tasks.extend((0..2 + number).map(|n| task("shop", &format!("{number}-{n}"), &url)));
+    }
+    batch(&node, &tasks);
+
+    wait_for("all but one task of each endpoint to be held", || {
+        let targets = node.get("/v1/targets").expect(200).json();
+        let holds = targets["holds"].as_array()?.iter();
+        let queued: u64 = holds.filter_map(|hold| hold["queued"].as_u64()).sum();
+        (queued == 55).then_some(())
+    });
+
+    let output = node.cli(&["cluster", "targets"]);
+    let text = format!("{}{}", output.stdout, output.stderr);
+    let shown = (0..10).filter(|number| text.contains(&format!("endpoint e{number}")));
+    assert_eq!(Vec::from_iter(shown), [2, 3, 4, 5, 6, 7, 8, 9], "{text}");
+    assert!(text.contains("--json lists 2 more"), "{text}");
+}

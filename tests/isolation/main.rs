@@ -917,7 +917,7 @@ fn tenants_that_share_a_rate_limit_do_not_flood_it() {
 }
 
 #[test]
-fn light_tenant_reveals_a_shared_rate_limit() {
+fn shared_rate_limit_is_seldom_exceeded() {
     check_seeds(2, own_limits::check_light_tenant);
 }
 
@@ -954,4 +954,34 @@ fn short_bursts_get_no_trial() {
 #[test]
 fn light_tenant_with_its_own_limit_hardly_slows_a_faster_one() {
     check_seeds(2, own_limits::check_limited_light_tenant);
+}
+
+#[test]
+fn tenants_get_similar_shares_of_one_rate_limit() {
+    check_seeds(2, own_limits::check_shares_of_a_limit);
+}
+
+#[test]
+fn light_tenant_goes_first_at_a_shared_throttle() {
+    check_seeds(2, own_limits::check_turns_of_a_light_tenant);
+}
+
+#[test]
+fn tenants_with_less_than_one_request_a_second_do_not_starve_each_other() {
+    check_seeds(2, own_limits::check_long_intervals);
+}
+
+#[test]
+fn fast_tenant_is_not_capped_with_a_crowd_of_slow_ones() {
+    check_seeds(1, own_limits::check_fast_tenant_in_a_crowd);
+}
+
+#[test]
+fn cap_on_busy_tenants_does_not_hold_a_later_backlog() {
+    check_seeds(2, own_limits::check_later_backlog);
+}
+
+#[test]
+fn healthy_tasks_do_not_take_the_turns_of_their_tenants_retries() {
+    check_seeds(3, own_limits::check_retries_of_a_busy_tenant);
 }

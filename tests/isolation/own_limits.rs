@@ -71,23 +71,75 @@ pub fn check_low_limits(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// The tenants only seem to have limits of their own.
-pub fn check_shared_limit(case: &mut Case) -> Verdict {
-    let (tenants, share) = case.pick(&[(10, 20), (50, 5), (100, 1)]);
+/// Returns the backlogs of tenants that only seem to have limits of their own.
+fn backlogs_with_shared_limit(tenants: u64, share: u64) -> Vec<Stream> {
     let mut streams = Vec::from_iter((0..tenants).map(|key| Stream {
         capacity: Some(Capacity::PoolOf(0)),
         ..backlog(key, share)
     }));
     streams[0].capacity = backlog(0, tenants * share).capacity;
-    let tasks = run(case, streams);
+    streams
+}
+
+/// Returns which percentage of the requests from `start` on was rejected.
+fn percent_rejected(tenants: &[Vec<TaskReport>], start: u64) -> usize {
+    let requests = tenants.iter().flatten().flat_map(|task| &task.requests);
+    let requests = Vec::from_iter(requests.filter(|request| request.start >= start));
+    let rejected = requests.iter().filter(|request| !request.succeeded);
+    100 * rejected.count() / requests.len()
+}
+
+pub fn check_shared_limit(case: &mut Case) -> Verdict {
+    let (tenants, share) = case.pick(&[(10, 20), (50, 5), (100, 1)]);
+    let tasks = run(case, backlogs_with_shared_limit(tenants, share));
 
     let used = percent_used(&tasks, tenants * share);
     require!(used >= 90, "the tenants used {used} % of the limit");
 
-    let requests = Vec::from_iter(tasks.iter().flatten().flat_map(|task| &task.requests));
-    let rejected = requests.iter().filter(|request| !request.succeeded);
-    let rejected = 100 * rejected.count() / requests.len();
+    let rejected = percent_rejected(&tasks, 0);
     require!(rejected <= 30, "{rejected} % of the requests were rejected");
+    Ok(())
+}
+
+/// Chance decides which tenants are rejected, and that must not decide their shares.
+pub fn check_shares_of_a_limit(case: &mut Case) -> Verdict {
+    let (tenants, share) = case.pick(&[(20, 2), (40, 1), (30, 3)]);
+    let mut streams = backlogs_with_shared_limit(tenants, share);
+    streams[0].capacity = Some(Capacity::SmallBucket {
+        per_second: tenants * share,
+        burst: case.pick(&[5, 15]),
+        status: 429,
+    });
+    let tasks = run(case, streams);
+
+    let shares = tasks.chunks(1).map(|tenant| percent_used(tenant, share));
+    let lowest = shares.min().unwrap();
+    require!(lowest >= 55, "a tenant got {lowest} % of its share");
+    Ok(())
+}
+
+/// A tenant that sends less than its share has had no turn for longer than any of the backlogs.
+pub fn check_turns_of_a_light_tenant(case: &mut Case) -> Verdict {
+    let tenants = case.pick(&[30, 60]);
+    let mut streams = backlogs_with_shared_limit(tenants, 1);
+    streams[0].capacity = Some(Capacity::SmallBucket {
+        per_second: tenants,
+        burst: 5,
+        status: 429,
+    });
+
+    // Its first task meets the burst, so the throttle covers it from then on.
+    streams.push(Stream {
+        keys: tenants..tenants + 1,
+        interval: 1_500 + case.below(500),
+        capacity: Some(Capacity::PoolOf(0)),
+        ..Stream::healthy(SECOND + 1..SECONDS * SECOND)
+    });
+
+    // Until the total is capped, its tasks may also wait for retries.
+    let tasks = run(case, streams).pop().unwrap();
+    let late = median_lateness(&tasks[tasks.len() / 2..]);
+    require!(late <= 200, "half of the tasks were {late} ms late");
     Ok(())
 }
 
@@ -122,10 +174,7 @@ pub fn check_light_tenant(case: &mut Case) -> Verdict {
         duration: end,
     });
 
-    let requests = tasks.iter().flatten().flat_map(|task| &task.requests);
-    let requests = Vec::from_iter(requests.filter(|request| request.start > start + 30 * SECOND));
-    let rejected = requests.iter().filter(|request| !request.succeeded);
-    let rejected = 100 * rejected.count() / requests.len();
+    let rejected = percent_rejected(&tasks, start + 30 * SECOND);
     require!(rejected <= 8, "{rejected} % of the requests were rejected");
     Ok(())
 }
@@ -167,6 +216,40 @@ pub fn check_slow_tenants(case: &mut Case) -> Verdict {
 
     let used = percent_used(&tasks[..1], per_second);
     require!(used >= 50, "the faster tenant used {used} % of its limit");
+
+    let rejected = percent_rejected(&tasks[1..], 10 * SECOND);
+    require!(rejected <= 25, "{rejected} % of the requests were rejected");
+    Ok(())
+}
+
+/// Most tenants may send one request every few seconds.
+pub fn check_long_intervals(case: &mut Case) -> Verdict {
+    let interval = case.pick(&[2_500, 3_500]);
+    let tenants = case.pick(&[12, 24]);
+    let mut streams = vec![backlog(0, 20)];
+    streams.extend((1..=tenants).map(|key| Stream {
+        capacity: Some(Capacity::Spacing { interval }),
+        ..backlog(key, 1)
+    }));
+    let tasks = run(case, streams);
+
+    let used = percent_used(&tasks[..1], 20);
+    require!(used >= 45, "the faster tenant used {used} % of its limit");
+
+    let used = percent_used(&tasks[1..], tenants) * interval / SECOND;
+    require!(used >= 45, "the others used {used} % of their limits");
+    Ok(())
+}
+
+/// The faster tenant adds so little to the total that a cap on that would take most of its lead.
+pub fn check_fast_tenant_in_a_crowd(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[12, 16]);
+    let mut streams = vec![backlog(0, per_second)];
+    streams.extend((1..=case.pick(&[100, 140])).map(|key| backlog(key, 2)));
+    let tasks = run(case, streams);
+
+    let used = percent_used(&tasks[..1], per_second);
+    require!(used >= 60, "the faster tenant used {used} % of its limit");
     Ok(())
 }
 
@@ -249,5 +332,67 @@ pub fn check_stray_rejections(case: &mut Case) -> Verdict {
 
     let late = median_lateness(&run(case, streams)[0]);
     require!(late <= SECOND, "half of the tasks were {late} ms late");
+    Ok(())
+}
+
+/// A faster tenant's backlog begins when the total of the others, whose limits are equal, has been capped.
+pub fn check_later_backlog(case: &mut Case) -> Verdict {
+    let start = 30 * SECOND + case.below(5 * SECOND);
+    let per_second = case.pick(&[30, 50]);
+    let mut streams = vec![Stream {
+        batch: 10 * per_second,
+        period: start..start + 1,
+        ..backlog(0, per_second)
+    }];
+    streams.extend((1..=case.pick(&[10, 20])).map(|key| backlog(key, 2)));
+
+    let late = median_lateness(&run(case, streams)[0]);
+    require!(late <= 15 * SECOND, "half of the tasks were {late} ms late");
+    Ok(())
+}
+
+/// Only retries are throttled, because some tasks of each tenant always fail. Another tenant is busy and
+/// healthy, apart from a few tasks that meet brief errors.
+pub fn check_retries_of_a_busy_tenant(case: &mut Case) -> Verdict {
+    let end = 150 * SECOND;
+    let start = 30 * SECOND + case.below(5 * SECOND);
+    let errors = |affects, period| {
+        Some(Fault {
+            failure: Failure::Status(503),
+            affects,
+            period,
+        })
+    };
+
+    let mut streams = vec![
+        Stream {
+            batch: 5,
+            fault: errors(Affected::All, start..start + 3 * SECOND),
+            ..Stream::healthy(start..start + 1)
+        },
+        Stream {
+            interval: case.pick(&[100, 200]),
+            ..Stream::healthy(SECOND..end)
+        },
+    ];
+    streams.extend((1..=20).map(|key| Stream {
+        keys: key..key + 1,
+        interval: 500 + 7 * key,
+        fault: errors(Affected::Tasks(20), FOREVER),
+        ..Stream::healthy(SECOND..end)
+    }));
+
+    let tasks = case.run(&Workload {
+        nodes: 1,
+        streams,
+        endpoint: Some(KeyPolicy::RatePerSecond(1_000)),
+        duration: end,
+    });
+
+    let late = median_lateness(&tasks[0]);
+    require!(
+        late <= 100 * SECOND,
+        "half of the tasks were {late} ms late"
+    );
     Ok(())
 }

@@ -419,6 +419,14 @@ impl Receiver {
                 pool.refill(per_second, now);
                 pool.take_token(burst + 1, status)
             }
+            Some(Capacity::Spacing { interval }) => {
+                if pool.used > 0.0 && now < pool.used_at + interval {
+                    return Err(429);
+                }
+                pool.used = 1.0;
+                pool.used_at = now;
+                Ok(0)
+            }
             Some(Capacity::Quota { count, period }) => {
                 if now / period != pool.used_at / period {
                     pool.used = 0.0;

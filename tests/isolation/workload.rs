@@ -167,6 +167,8 @@ pub enum Capacity {
         burst: u64,
         status: u16,
     },
+    /// One request in any interval of this length. Further requests get 429.
+    Spacing { interval: u64 },
     /// A count that starts again in every period. Further requests get 429.
     Quota { count: u64, period: u64 },
     /// Workers that also process the requests whose caller has given up. A request that finds

@@ -322,6 +322,15 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::TrialIgnoresQueue
         | Bug::FutileTrialBecomesLimit
         | Bug::SharedLimitUnnoticed
+        | Bug::FlowsTakeTurnsForTenants
+        | Bug::OneRequestASecondIsTooMany
+        | Bug::SlowTenantsTakeLargeSteps
+        | Bug::CapHoldsFastTenant
+        | Bug::CapStartsTooEarly
+        | Bug::CapHoldsNewBacklog
+        | Bug::HealthyTasksTakeTurnsOfRetries
+        | Bug::ExplainedRejectionsStallGrowth
+        | Bug::UnluckyTenantsStaySlow
         | Bug::SlowTenantsHoldAll
         | Bug::RejectionsUseUpSharedRate
         | Bug::RefusalUnnoticed => &[Isolation],
@@ -329,6 +338,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::OutageStartsTrial | Bug::ShortBacklogGetsTrial => {
             &[Tests("executor::flow::controller::trial_schedule")]
         }
+        Bug::QuotaFloodedDuringTrial => &[Tests("executor::flow::controller::queue_bound")],
+        Bug::CapMissesRaisedLimit => &[Tests("executor::flow::controller::cap")],
         Bug::TrialIgnoresSlowErrors => &[Tests("executor::flow::controller::rate_trial")],
         Bug::BurstTakenForPool => &[Tests("executor::flow::controller::throttle::judgement")],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],

@@ -100,12 +100,12 @@ impl Core {
     }
 
     /// Returns why an attempt had to wait.
-    pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef) -> Wait {
+    pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef, wall: Time) -> Wait {
         let entry = self.attempts.get(reference.id);
         if entry.is_some_and(|entry| entry.waited_for_node) {
             Wait::Node
         } else {
-            self.flows.wait_reason(key, reference)
+            self.flows.wait_reason(key, reference, wall)
         }
     }
 

@@ -117,11 +117,38 @@ impl Flows {
         parts.join("; ")
     }
 
+    /// Names the other path that has most of the deliveries at a flow's origin. That of another application
+    /// stays anonymous, because the reader may have no access to it.
+    fn busiest_neighbour(&self, key: &FlowKey, now: Duration) -> String {
+        let load = |id| {
+            self.gates.scopes.get(&id).map_or(0, |scope| {
+                scope.in_flight + scope.controller.throttle.successes_per_second(now) as usize
+            })
+        };
+        let is_busiest = |other: &&FlowKey| {
+            other.origin() == key.origin()
+                && other.path() != key.path()
+                && 2 * load(other.path()) > load(key.origin())
+        };
+
+        let hashes = self
+            .apps
+            .get(&key.app)
+            .into_iter()
+            .flat_map(|app| &app.flows);
+        let mut keys = hashes.filter_map(|hash| Some(&*self.flows.get(hash)?.key));
+        keys.find(is_busiest)
+            .map_or_else(|| "another path".to_owned(), FlowKey::display_url)
+    }
+
     fn describe(&self, gate: GateId, key: &FlowKey, queued: usize, now: Duration) -> DeliveryHold {
         let scope = self.gates.scopes.get(&gate.scope);
         let in_flight = scope.map_or(0, |scope| scope.slots.held as usize);
         let failures = scope.map_or(0, |scope| scope.controller.breaker.failures_in_a_row());
-        let allowance = scope.and_then(|scope| scope.controller.throttle.allowance(now));
+        let throttle = scope.map(|scope| &scope.controller.throttle);
+        let allowance = throttle.and_then(|throttle| throttle.allowance(now));
+        let is_capped = throttle.is_some_and(|throttle| throttle.is_capped(now));
+        let is_due_to_429s = throttle.is_some_and(|throttle| throttle.is_due_to_429s(now));
         let slots = Pool::of(key, &self.limits).size;
         let is_taking_over = scope.is_some_and(|scope| scope.controller.breaker.is_taking_over());
         let awaits_long_jobs =
@@ -129,6 +156,7 @@ impl Flows {
 
         let origin = self.gates.scopes.get(&key.origin());
         let is_crowded = origin.is_some_and(|origin| now < origin.crowded_until);
+        let is_key = scope_name(gate, key) == "key";
 
         let (evidence, remedy) = match (gate.kind, allowance) {
             (GateKind::Breaker(_), _) if is_taking_over => (
@@ -155,11 +183,19 @@ impl Flows {
                 format!("{failures} deliveries in a row have failed"),
                 "Repair the receiver; the tasks continue when a probe succeeds.",
             ),
+            (GateKind::Throttle, Some(Allowance::PerSecond(rate))) if is_capped => (
+                format!("several keys or paths have had 429s and may share one limit, so for up to a minute they get {} in total", describe_rate(rate)),
+                "If they share one, stay below it with `horolog endpoint set --rate`. If each has its own, use `--key-rate`.",
+            ),
             (GateKind::Throttle, Some(Allowance::PerSecond(rate))) => (
-                format!(
-                    "the receiver has turned many requests away, so these attempts get {rate:.0} a second"
-                ),
-                "Repair the receiver's backends, raise its limit, or stay below that with `horolog endpoint set --rate`.",
+                format!("the receiver has turned many requests away, so these attempts get at most {}", describe_rate(rate)),
+                if is_key {
+                    "Raise the receiver's limit, or stay below it with `horolog endpoint set --key-rate`. If all keys share that limit, use `--rate`."
+                } else if is_due_to_429s {
+                    "Raise the receiver's limit, or stay below it with `horolog endpoint set --rate`."
+                } else {
+                    "Repair the receiver's backends, raise its limit, or stay below that with `horolog endpoint set --rate`."
+                },
             ),
             (GateKind::Throttle, Some(Allowance::InFlight(limit))) => (
                 format!("most requests timed out, so the receiver gets {limit} at a time"),
@@ -167,7 +203,11 @@ impl Flows {
             ),
             (GateKind::Throttle, Some(Allowance::QueuePlaces(limit))) => (
                 format!("the receiver has turned many requests away and its queue seems to be full, so it gets {limit} at a time"),
-                "Give the receiver more workers, or limit it with `horolog endpoint set --concurrency`.",
+                if is_key {
+                    "Raise the receiver's limit, or stay below it with `horolog endpoint set --key-concurrency`."
+                } else {
+                    "Give the receiver more workers, or limit it with `horolog endpoint set --concurrency`."
+                },
             ),
             (GateKind::Flood, _) => (
                 "requests start a few milliseconds apart, in case the receiver has no room for them all".to_owned(),
@@ -188,11 +228,17 @@ impl Flows {
                 "Give it more workers or a longer listen queue, or limit it with `horolog endpoint set --concurrency`.",
             ),
             (GateKind::Place | GateKind::Trials, _) => (
-                "the receiver has turned such requests away while other paths keep it busy, so they wait briefly for a place to become free".to_owned(),
+                format!(
+                    "the receiver has turned such requests away while {} keeps it busy, so they wait briefly for a place to become free",
+                    self.busiest_neighbour(key, now)
+                ),
                 "Give the receiver more workers, or limit its busy path with `horolog endpoint set --concurrency`.",
             ),
             (GateKind::Turn, _) => (
-                "the receiver has turned such requests away while another path uses up its rate limit, so they wait briefly for one of that path's turns".to_owned(),
+                format!(
+                    "the receiver has turned such requests away while {} uses up its rate limit, so they wait briefly for one of that path's turns",
+                    self.busiest_neighbour(key, now)
+                ),
                 "Raise the receiver's limit, or let it accept short bursts and keep its busy path below it with `horolog endpoint set --rate`.",
             ),
             (GateKind::Handover, _) => (
@@ -259,6 +305,15 @@ impl Flows {
     }
 }
 
+fn describe_rate(per_second: f64) -> String {
+    let interval = (1.0 / per_second).round();
+    if interval >= 2.0 {
+        format!("one request every {interval} seconds")
+    } else {
+        format!("{per_second:.0} a second")
+    }
+}
+
 fn has_own_limits(key: &FlowKey) -> bool {
     key.policy().is_some_and(|policy| policy.has_limits())
 }
@@ -304,5 +359,17 @@ fn subject(gate: GateId, key: &FlowKey) -> String {
         ("endpoint", _) => format!("{target} (application {app}, endpoint {endpoint})"),
         ("key", Some(key)) => format!("{url} (application {app}, key {key})"),
         _ => format!("{url} (application {app})"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn low_rate_is_given_as_an_interval() {
+        assert_eq!(describe_rate(24.6), "25 a second");
+        assert_eq!(describe_rate(0.7), "1 a second");
+        assert_eq!(describe_rate(0.3), "one request every 3 seconds");
     }
 }

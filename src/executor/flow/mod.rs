@@ -103,6 +103,8 @@ struct Flow {
     is_backlog: bool,
     /// When the flow first had to wait for a place or a turn in its receiver (`handover.rs`).
     awaits_handover_since: Option<Duration>,
+    /// Its place in a line that is not in the order of arrival. The earliest goes first.
+    rank: Duration,
     /// A lower bound on the deadlines in the queue.
     first_deadline: Option<Time>,
     /// Attempts that do not fit into this queue are dropped from memory and reloaded later. This is
@@ -194,6 +196,7 @@ impl Flows {
                 early_turns: 0,
                 is_backlog: false,
                 awaits_handover_since: None,
+                rank: Duration::ZERO,
                 first_deadline: None,
                 spilled: None,
             }

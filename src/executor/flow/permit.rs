@@ -142,7 +142,7 @@ impl Flows {
         let signal = feedback.signal();
         let circumstances = Circumstances {
             is_inconclusive: self.leave_pool(key, permit.occupancy, signal, now.1),
-            waiting: if signal.is_rejection() {
+            waiting: if signal.is_rejection() || permit.pass.is_throttled() {
                 self.backlog_length(key)
             } else {
                 0

@@ -12,12 +12,20 @@ use smallvec::SmallVec;
 
 use super::controller::Admission;
 use super::gates::Gate;
-use super::key::{FlowHash, GateId};
+use super::key::{FlowHash, GateId, GateKind};
 use super::{AttemptRef, DeliveryPermit, FlowKey, FlowState, Flows};
 use crate::bugs::{self, Bug};
 
 /// A flow may pass a main line this many times in a row, which is enough to show that it is healthy.
 const EARLY_TURNS_MAX: u8 = 4;
+/// At a shared throttle, a key or path that has been idle passes those that have waited for up to this long.
+const IDLE_CREDIT_MAX: Duration = Duration::from_secs(10);
+
+fn is_shared_throttle(gate: GateId, key: &FlowKey) -> bool {
+    gate.kind == GateKind::Throttle
+        && gate.scope != key.scopes()[0]
+        && !bugs::on(Bug::FlowsTakeTurnsForTenants)
+}
 
 impl Flows {
     /// Returns whether a dequeue might succeed. A cheap check that can give false positives.
@@ -180,15 +188,26 @@ impl Flows {
         }
 
         flow.state = FlowState::Waiting(gate.id);
-        if gate.id.kind.awaits_handover() {
-            flow.awaits_handover_since.get_or_insert(now);
-        }
+        let rank = if gate.id.kind.awaits_handover() {
+            // A timer wakes only the first in line, so this line is in the order of its deadlines.
+            Some(*flow.awaits_handover_since.get_or_insert(now))
+        } else if is_shared_throttle(gate.id, &flow.key) {
+            // The key or path that has gone longest without a turn is next, however many flows it has.
+            let earliest = if stays_first {
+                flow.rank
+            } else {
+                now.saturating_sub(IDLE_CREDIT_MAX)
+            };
+            Some(self.gates.last_shared_turn(&flow.key).max(earliest))
+        } else {
+            None
+        };
 
         let line = self.waiters.entry(gate.id).or_default();
-        if gate.id.kind.awaits_handover() {
-            // A timer wakes only the first in line, so this line is in the order of its deadlines.
-            let since = |hash: &FlowHash| self.flows.get(hash)?.awaits_handover_since;
-            let index = line.partition_point(|other| since(other) <= since(&hash));
+        if let Some(rank) = rank {
+            flow.rank = rank;
+            let is_ahead = |other: &FlowHash| self.flows.get(other).is_some_and(|f| f.rank <= rank);
+            let index = line.partition_point(is_ahead);
             line.insert(index, hash);
         } else if stays_first {
             line.push_front(hash);

@@ -109,16 +109,22 @@ impl Flows {
             && self.waiters.range(id.gates()).next().is_none()
     }
 
-    /// Returns why an attempt had to wait: a pause, an open circuit breaker or ordinary queueing.
-    pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef) -> Wait {
-        let scopes = key
+    /// Returns why an attempt has had to wait until `wall`: a pause, an open circuit breaker or ordinary queueing.
+    pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef, wall: Time) -> Wait {
+        // A breaker that has closed early in a long wait does not explain it.
+        let halfway = Time(reference.released_at.0.midpoint(wall.0)).max(reference.released_at);
+        let mut scopes = key
             .scopes()
             .iter()
             .filter_map(|id| self.gates.scopes.get(id));
-        let tripped = scopes.filter_map(|scope| scope.last_tripped).max();
+        let was_tripped = scopes.any(|scope| {
+            scope.last_tripped >= Some(halfway)
+                || scope.controller.breaker.state() != BreakerState::Closed
+        });
+
         if self.resumed.get(&key.app) >= Some(&reference.at) {
             Wait::Paused
-        } else if tripped >= Some(reference.released_at) {
+        } else if was_tripped {
             Wait::Breaker
         } else {
             Wait::Turn

@@ -150,6 +150,7 @@ mod tests {
                 has_neighbours: false,
                 has_peers: false,
                 waiting: 0,
+                is_explained: false,
                 took: Duration::from_secs(seconds),
                 now: Duration::from_secs(10 * round + seconds),
                 wall: crate::model::Time(0),

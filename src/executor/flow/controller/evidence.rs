@@ -218,6 +218,7 @@ mod tests {
                     has_neighbours: false,
                     has_peers: false,
                     waiting: 0,
+                    is_explained: false,
                     took: Duration::ZERO,
                     now: Duration::from_secs(*second),
                     wall: crate::model::Time(0),

@@ -258,6 +258,7 @@ pub(super) mod tests {
             has_neighbours: false,
             has_peers: false,
             waiting: 0,
+            is_explained: false,
             took: Duration::from_millis(took),
             now: Duration::from_millis(now),
             wall: crate::model::Time(now),

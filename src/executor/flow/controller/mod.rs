@@ -7,6 +7,7 @@
 //! narrowest scope that explains the failures.
 
 mod breaker;
+mod cap;
 mod ceiling;
 mod chance;
 mod coverage;
@@ -14,6 +15,7 @@ mod crowding;
 mod evidence;
 mod flood;
 mod full_queue;
+mod lowest_rate;
 mod pace;
 mod pool_size;
 mod queue_bound;
@@ -168,8 +170,10 @@ pub(super) struct Observation {
     pub has_neighbours: bool,
     /// Whether other nodes send to the same receivers.
     pub has_peers: bool,
-    /// If the delivery was rejected, how many attempts were in the backlog of its flow.
+    /// If the delivery was rejected or throttled, how many attempts were in the backlog of its flow.
     pub waiting: usize,
+    /// Whether it is a 429 that the limit of a narrower scope explains.
+    pub is_explained: bool,
     pub took: Duration,
     pub now: Duration,
     pub wall: Time,
@@ -302,15 +306,6 @@ impl Controller {
     /// one of them has just been rejected.
     pub fn is_serving_burst(&self) -> bool {
         self.crowding.is_burst_unexplained() && self.throttle.in_flight() > 1
-    }
-
-    /// Returns whether a result is a 429 for a healthy scope that sends little. This comes before
-    /// [`Controller::on_end`].
-    pub fn is_rejected_at_light_load(&self, ticket: Ticket, seen: &Observation) -> bool {
-        seen.signal == Signal::RateLimited
-            && self.last_success.is_some()
-            && self.breaker.failures_in_a_row() == 0
-            && self.throttle.has_light_load(ticket, seen)
     }
 
     pub fn on_end(&mut self, ticket: Ticket, mut seen: Observation, settings: &BreakerSettings) {

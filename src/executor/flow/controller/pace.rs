@@ -12,7 +12,9 @@
 
 use std::time::Duration;
 
+use super::cap::Cap;
 use super::chance::{Chance, Rejections, SHARP_CUT, Sample};
+use super::lowest_rate::{RATE_MIN, Successes};
 use super::pool_size::PoolDetector;
 use super::{Admission, Observation};
 use crate::bugs::{self, Bug};
@@ -20,12 +22,13 @@ use crate::executor::flow::rate_limiter::{RateLimiter, RateSpacing};
 use crate::executor::flow::target_feedback::Signal;
 use crate::raft::random_below;
 
-/// The bounds of the rate, per second.
-pub(super) const RATE_MIN: f64 = 1.0;
+/// The highest rate, per second.
 const RATE_MAX: f64 = 1e6;
 const ROUND_TIME: Duration = Duration::from_secs(1);
 /// A round is long enough to expect this many accepted requests.
 const ROUND_ACCEPTED: f64 = 2.0;
+/// Below one request a second, a round without a rejection takes this long instead.
+const SLOW_ROUND_TIME: Duration = Duration::from_secs(4);
 /// A round ends early after this many rejections more than twice the accepted requests explain.
 const EARLY_REJECTIONS: f64 = 20.0;
 /// Rejections of other deliveries that last for more rounds than this are not a burst.
@@ -41,6 +44,8 @@ const GROWTH: [f64; 6] = [1.05, 1.05, 1.1, 1.25, 1.5, 2.0];
 /// rates of the nodes.
 const GROWTH_STEP: f64 = 0.5;
 const GROWTH_STEPS_MAX: usize = 8;
+/// A member's step is at most this share of its rate.
+const MEMBER_STEP_SHARE_MAX: f64 = 0.2;
 /// For this long after a rejection, a rate grows only if it is used.
 const CAUTIOUS_FOR: Duration = Duration::from_secs(20);
 
@@ -88,9 +93,11 @@ pub(super) struct Pace {
     last_rejection: Duration,
     since: Duration,
     pub pool: PoolDetector,
-    /// A rate of accepted requests that stays fixed until a certain time, or zero (`throttle/sharing.rs`).
-    cap: f64,
-    capped_until: Duration,
+    /// While there is one, it decides the rate.
+    cap: Option<Cap>,
+    /// If this is the rate of one member among many (`throttle/own_limits.rs`), its successes decide how far
+    /// it may fall.
+    member_successes: Option<Successes>,
     /// The wall clock minus the monotonic clock, in milliseconds.
     clock_offset: u64,
 }
@@ -119,8 +126,8 @@ impl Pace {
             last_rejection: rejected.now,
             since: rejected.now,
             pool: PoolDetector::default(),
-            cap: 0.0,
-            capped_until: Duration::ZERO,
+            member_successes: None,
+            cap: None,
             clock_offset: rejected
                 .wall
                 .0
@@ -135,6 +142,22 @@ impl Pace {
             is_searching: false,
             ..Pace::new(per_second, seen)
         }
+    }
+
+    /// Makes this the rate of one member among many. They all try for more, so each does that with more care.
+    pub fn assign_to_member(&mut self, last_success: Duration) {
+        self.is_searching = false;
+        self.member_successes
+            .get_or_insert(Successes::new(last_success));
+    }
+
+    pub fn is_of_member(&self) -> bool {
+        self.member_successes.is_some()
+    }
+
+    pub fn lowest_rate(&self, now: Duration) -> f64 {
+        self.member_successes
+            .map_or(RATE_MIN, |successes| successes.lowest_rate(now))
     }
 
     pub fn rate(&self) -> f64 {
@@ -152,14 +175,20 @@ impl Pace {
         }
     }
 
-    pub fn cap(&mut self, rate: f64, until: Duration) {
-        self.cap = rate.max(RATE_MIN);
-        self.capped_until = until;
-        self.rate = self.cap;
+    pub fn start_cap(&mut self, cap: Cap) {
+        self.cap = Some(cap);
+        self.rate = cap.rate();
+    }
+
+    pub fn end_cap(&mut self) {
+        // A member that can go faster must show that before the next cap is measured.
+        if let Some(cap) = self.cap.take() {
+            self.rate = 2.0 * cap.rate();
+        }
     }
 
     pub fn is_capped(&self, now: Duration) -> bool {
-        now < self.capped_until
+        self.cap.is_some_and(|cap| cap.is_active(now))
     }
 
     pub fn is_due_to_429s(&self) -> bool {
@@ -216,9 +245,14 @@ impl Pace {
     }
 
     fn is_round_over(&self, now: Duration) -> bool {
+        let is_clean = self.round.sent > 0.0 && self.round.rejected == 0.0;
+        if is_clean && self.rate < RATE_MIN {
+            return now >= self.round_start + SLOW_ROUND_TIME;
+        }
+
         let is_too_small = self.is_at_rate_limit(now)
             && self.good_rounds < CAREFUL_ROUNDS
-            && self.round.rejected == 0.0
+            && is_clean
             && self.round.sent < CAREFUL_ROUND_SENT;
         let expected = self.round.sent * self.chance.expected_share;
 
@@ -257,16 +291,32 @@ impl Pace {
     pub fn on_end(&mut self, seen: &Observation) {
         let in_lull = f64::from(self.is_lull(seen.started()));
 
+        if seen.signal == Signal::Success
+            && let Some(successes) = &mut self.member_successes
+        {
+            successes.record(seen.now);
+        }
+
         // A 429 that a member's own limit explains has used none of what the members share.
-        let is_free = seen.signal == Signal::Inconclusive
+        let is_free = seen.is_explained
             && self.is_capped(seen.now)
             && !bugs::on(Bug::RejectionsUseUpSharedRate);
         if seen.signal == Signal::Unsent || is_free {
             self.limiter.refund(self.spacing());
         }
-        if matches!(seen.signal, Signal::Unsent | Signal::Inconclusive) {
+
+        // An explained 429 stays in the round, because a rate that seems unused would not grow.
+        let is_void = matches!(seen.signal, Signal::Unsent | Signal::Inconclusive);
+        if is_void && (!seen.is_explained || bugs::on(Bug::ExplainedRejectionsStallGrowth)) {
             self.round.sent = (self.round.sent - 1.0).max(0.0);
             self.chance.lulls.sent = (self.chance.lulls.sent - in_lull).max(0.0);
+        }
+
+        if (seen.signal.is_overload() || seen.is_explained)
+            && let Some(cap) = &mut self.cap
+        {
+            cap.on_rejection();
+            self.rate = cap.rate();
         }
 
         if seen.signal.is_overload() {
@@ -316,12 +366,13 @@ impl Pace {
         } else if self.rate <= twice_the_use || now >= self.last_rejection + CAUTIOUS_FOR {
             self.speed_up(round);
         }
-        self.rate = self.rate.clamp(RATE_MIN, RATE_MAX);
-        if self.is_capped(now) {
-            self.rate = self.cap;
-        } else if self.cap > 0.0 {
-            // A member that can go faster must show that before the next cap is measured.
-            self.rate = 2.0 * std::mem::take(&mut self.cap);
+        self.rate = self.rate.clamp(self.lowest_rate(now), RATE_MAX);
+        if let Some(cap) = &mut self.cap {
+            cap.end_round();
+            self.rate = cap.rate();
+        }
+        if !self.is_capped(now) {
+            self.end_cap();
         }
 
         self.lull_rate = if round.rejected > 0.0 || now < self.last_rejection + LULL_NEEDED_FOR {
@@ -346,8 +397,13 @@ impl Pace {
     }
 
     fn add_steps(&mut self, steps: usize) {
+        let mut step = GROWTH_STEP;
+        if self.is_of_member() && !bugs::on(Bug::SlowTenantsTakeLargeSteps) {
+            step = step.min(MEMBER_STEP_SHARE_MAX * self.rate);
+        }
+
         if !bugs::on(Bug::SlowNodesStaySlow) {
-            self.rate += GROWTH_STEP * steps.min(GROWTH_STEPS_MAX) as f64;
+            self.rate += step * steps.min(GROWTH_STEPS_MAX) as f64;
         }
     }
 
@@ -388,6 +444,7 @@ mod tests {
             has_neighbours: false,
             has_peers: false,
             waiting: 0,
+            is_explained: false,
             member: ms,
             standing: Standing::of_task(AttemptKind::First),
             signal: Signal::RateLimited,

@@ -17,6 +17,8 @@ const PROOF_SUCCESSES: u32 = 12;
 /// It has this many round trips for that, and at least this long, because other nodes may cut later.
 const TRIAL_ROUNDS: u32 = 4;
 const TRIAL_TIME_MIN: Duration = Duration::from_secs(3);
+/// After this many 429s in a row for requests that were alone in flight, no lower size could help.
+const LONE_REJECTIONS_MAX: u32 = 3;
 /// After a cut, the size stays for this many round trips.
 const HOLD_ROUNDS: u32 = 8;
 /// If growth has raised the latency by less than this factor, the receiver has a rate limit or hardly any
@@ -65,6 +67,8 @@ pub(super) struct QueueBound {
     last_start: Duration,
     /// When a first attempt last ended.
     last_first_attempt: Duration,
+    /// The 429s since the last success of requests that have met no other.
+    lone_rejections: u32,
 }
 
 impl QueueBound {
@@ -126,6 +130,8 @@ impl QueueBound {
             self.grow(concurrency.at_end, seen.now);
         }
 
+        self.count_lone_rejection(seen, concurrency);
+
         let is_retry = seen.standing.kind.is_retry();
         if !is_retry {
             self.last_first_attempt = seen.now;
@@ -163,6 +169,17 @@ impl QueueBound {
         if self.rejections.reaches(threshold, seen) {
             self.on_overflow(concurrency, seen.now);
         }
+    }
+
+    fn count_lone_rejection(&mut self, seen: &Observation, concurrency: Concurrency) {
+        if seen.signal == Signal::Success {
+            self.lone_rejections = 0;
+        } else if seen.signal == Signal::RateLimited && concurrency.at_start == 1 {
+            self.lone_rejections += 1;
+        }
+
+        self.is_useless |=
+            self.lone_rejections >= LONE_REJECTIONS_MAX && !bugs::on(Bug::QuotaFloodedDuringTrial);
     }
 
     /// Leaves places free, because another path has needed one. The limits of all nodes can
@@ -440,5 +457,30 @@ mod tests {
             bound.size
         }));
         assert_eq!(sizes, [8, 9, 10, 12, 16, 24]);
+    }
+
+    #[test]
+    fn three_429s_for_lone_requests_end_a_bound_at_once() {
+        let is_useless_after = |results: &[(Signal, u32)]| {
+            let latency = Duration::from_millis(200);
+            let mut bound =
+                QueueBound::for_pool(6, Concurrency::default(), latency, Duration::ZERO);
+            for &(signal, at_start) in results {
+                let concurrency = Concurrency {
+                    at_start,
+                    at_end: at_start,
+                    ..Concurrency::default()
+                };
+                bound.on_end(&result(signal, 1, 100), concurrency);
+            }
+            bound.is_useless
+        };
+        let lone = (Signal::RateLimited, 1);
+
+        assert!(is_useless_after(&[lone; 3]));
+
+        assert!(!is_useless_after(&[lone, lone, (Signal::Success, 1), lone]));
+        assert!(!is_useless_after(&[lone, lone, (Signal::RateLimited, 2)]));
+        assert!(!is_useless_after(&[(Signal::Unavailable, 1); 3]));
     }
 }

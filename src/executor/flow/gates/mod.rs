@@ -23,6 +23,7 @@ use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::trials::Trials;
 use super::turns::{Cadence, TurnRecord, Turns};
 use super::{FlowKey, FlowLimits};
+use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 /// Once more scopes than this are tracked, the least recently used are forgotten.
@@ -78,6 +79,8 @@ pub(super) struct Scope {
     pub turn_record: TurnRecord,
     /// Only the narrowest scope's is used.
     failing_urls: FailingUrls,
+    /// When the narrowest scope last started a delivery under the throttle of a wider one.
+    last_shared_turn: Duration,
     /// The total size of an origin's large tasks in flight.
     pub large_bytes: usize,
     /// Wall-clock time at which the circuit breaker last held deliveries.
@@ -101,6 +104,17 @@ pub(super) struct GatePass {
     position: u64,
     /// When the delivery started, if it counts against a limit on connections.
     started: Option<Duration>,
+}
+
+impl GatePass {
+    pub fn is_throttled(&self) -> bool {
+        self.tickets[0].is_throttled || self.is_throttled_with_others()
+    }
+
+    /// Returns whether the throttle of a wider scope than the narrowest applies.
+    fn is_throttled_with_others(&self) -> bool {
+        self.tickets[1..].iter().any(|ticket| ticket.is_throttled)
+    }
 }
 
 /// The state of all gates.
@@ -249,6 +263,12 @@ impl Gates {
         }
     }
 
+    /// Returns when the flow's key or path last had a turn at a throttle that it shares with others.
+    pub fn last_shared_turn(&self, key: &FlowKey) -> Duration {
+        let scope = self.scopes.get(&key.scopes()[0]);
+        scope.map_or(Duration::ZERO, |scope| scope.last_shared_turn)
+    }
+
     /// Takes note that a flow has to wait at `gate`.
     pub fn on_wait(&mut self, gate: GateId, now: Duration) {
         if gate.kind == GateKind::Throttle
@@ -361,6 +381,12 @@ impl Gates {
                 is_new_member = scope.slots.held == 0;
                 scope.slots.acquire(pass.tenure, now);
             }
+        }
+
+        let is_shared_turn =
+            pass.is_throttled_with_others() || bugs::on(Bug::HealthyTasksTakeTurnsOfRetries);
+        if is_shared_turn && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0]) {
+            narrowest.last_shared_turn = now;
         }
 
         self.count_long_job(&pool, pass.tenure, 1);

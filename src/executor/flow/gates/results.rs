@@ -15,7 +15,7 @@ use crate::model::{Seq, Time};
 pub(in crate::executor::flow) struct Circumstances {
     /// Whether it must count against no scope.
     pub is_inconclusive: bool,
-    /// If it is a rejection, how many attempts are in the backlog of its flow.
+    /// If it is a rejection or was throttled, how many attempts are in the backlog of its flow.
     pub waiting: usize,
 }
 
@@ -80,6 +80,7 @@ impl Gates {
                 && in_flight(key.origin()) > in_flight(key.path()),
             has_peers: self.has_peers,
             waiting: circumstances.waiting,
+            is_explained: false,
             member: seq.0,
             standing: Standing::of_task(key.kind),
             signal,
@@ -161,9 +162,6 @@ impl Gates {
     ) -> Findings {
         let mut findings = Findings::default();
         let mut is_explained = false;
-        let mut is_rejected_at_light_load = false;
-        let is_backlog_rejected =
-            seen.signal == Signal::RateLimited && seen.has_backlog() && !key.kind.is_retry();
 
         for (depth, id) in key.scopes().iter().enumerate() {
             let Some(scope) = self.scopes.get_mut(id) else {
@@ -188,20 +186,10 @@ impl Gates {
             }
             controller.breaker.takeover.on_end(&seen, depth == 0);
 
-            if depth == 0 {
-                is_rejected_at_light_load = controller.is_rejected_at_light_load(ticket, &seen);
-            } else if is_rejected_at_light_load {
-                controller.throttle.on_light_member_rejected(&seen);
-            } else if is_backlog_rejected {
-                let member = key.scopes()[depth - 1].0;
-                controller
-                    .throttle
-                    .on_busy_member_rejected(member, seen.now);
-            }
-
             if is_explained || is_excused(seen.signal, *id == scope.origin) {
                 let excused = Observation {
                     signal: Signal::Inconclusive,
+                    is_explained,
                     ..seen
                 };
                 controller.on_end(ticket, excused, &limits.breaker);
@@ -210,7 +198,7 @@ impl Gates {
 
             // A scope that is adapting to its own rate limit explains its 429s.
             is_explained = seen.signal == Signal::RateLimited
-                && controller.throttle.could_have_prevented(ticket)
+                && controller.throttle.could_have_prevented(ticket, seen.now)
                 && !bugs::on(Bug::OwnLimitsShareThrottle);
 
             findings.is_crowded |= controller.shows_crowding(ticket, &seen);
@@ -237,7 +225,7 @@ impl Gates {
         let Observation {
             signal, took, now, ..
         } = *seen;
-        let is_throttled = pass.tickets.iter().any(|ticket| ticket.is_throttled);
+        let is_throttled = pass.is_throttled();
 
         if findings.is_crowded
             && let Some(origin) = self.scopes.get_mut(&key.origin())
@@ -250,12 +238,18 @@ impl Gates {
 
         if is_throttled {
             self.make_room(key, now);
+            self.watch_sharing(key, seen);
         }
 
         if is_throttled && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0]) {
-            let throttle = &mut narrowest.controller.throttle;
-            if signal == Signal::RateLimited {
-                throttle.adopt_limit(pass.tickets[0], seen);
+            let controller = &mut narrowest.controller;
+            let last_success = controller.last_success.map(|success| success.ended);
+            let throttle = &mut controller.throttle;
+            if signal == Signal::RateLimited
+                && pass.is_throttled_with_others()
+                && let Some(last_success) = last_success
+            {
+                throttle.adopt_limit(pass.tickets[0], last_success, seen);
             } else if signal == Signal::Success && findings.is_throttle_exhausted {
                 throttle.leave_exhausted_throttle(seen);
             }
@@ -267,6 +261,28 @@ impl Gates {
         {
             let throttle = &mut narrowest.controller.throttle;
             throttle.on_success_among_others(findings.others_overloaded_at, now);
+        }
+    }
+
+    /// Tells the wider scopes, apart from the origin, how fast a throttled key or path is going.
+    fn watch_sharing(&mut self, key: &FlowKey, seen: &Observation) {
+        let Some(narrowest) = self.scopes.get(&key.scopes()[0]) else {
+            return;
+        };
+        let load = narrowest.controller.throttle.load(seen.now);
+
+        let mut is_cap_enough = false;
+        for (member, id) in key.scopes().iter().zip(&key.scopes()[1..]) {
+            if *id != key.origin()
+                && let Some(scope) = self.scopes.get_mut(id)
+            {
+                let throttle = &mut scope.controller.throttle;
+                is_cap_enough |= throttle.watch_sharing(member.0, load, seen);
+            }
+        }
+
+        if is_cap_enough && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0]) {
+            narrowest.controller.throttle.forget_own_rate();
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of the places that a busy path hands to one that it crowds out.
 
+use super::super::key::GateKind;
 use super::*;
 
 const REJECTED: TargetFeedback = TargetFeedback {
@@ -257,4 +258,25 @@ fn hold_says_that_a_flow_waits_for_a_place() {
         hold.evidence.contains("wait briefly for a place"),
         "{hold:?}"
     );
+}
+
+#[test]
+fn hold_names_the_busy_path_only_if_it_is_of_the_same_application() {
+    let evidence = |app: &str| {
+        let mut crowd = Crowd::new();
+        let orders = FlowKey::new(
+            app.into(),
+            ("http://shop".into(), 1),
+            None,
+            AttemptKind::First,
+        );
+        let gate = orders.origin().gate(GateKind::Place);
+        assert!(crowd.flows.push(&orders, order(0, 0)));
+        crowd.flows.flow(&orders).state = FlowState::Waiting(gate);
+
+        crowd.flows.hold_of(&orders, at(0)).unwrap().evidence
+    };
+
+    assert!(evidence("mail").contains("while http://shop keeps it busy"));
+    assert!(evidence("orders").contains("while another path keeps it busy"));
 }

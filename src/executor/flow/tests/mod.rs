@@ -8,6 +8,7 @@ mod handover;
 mod long_probes;
 mod overload;
 mod remote_attempts;
+mod shared_throttles;
 mod timeouts;
 
 use proptest::prelude::*;

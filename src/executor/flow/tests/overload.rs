@@ -37,18 +37,23 @@ fn breaker_opens_probes_and_closes() {
     assert_eq!(flows.next_timer(), Some(outlasted));
     let hold = flows.hold_of(&failing, outlasted).unwrap();
     assert!(hold.evidence.contains("still running"), "{hold:?}");
+    let long_after = Time(10 * NOW.0.0);
+    assert_eq!(
+        flows.wait_reason(&failing, reference(32), long_after),
+        Wait::Breaker
+    );
 
     for ((key, _, permit), expected) in probes.into_iter().zip(["half_open", "half_open", "closed"])
     {
         flows.release_permit(&key, permit, SUCCESS, (NOW.0, now));
         assert_eq!(state(&flows), expected);
     }
-    assert_eq!(flows.wait_reason(&failing, reference(32)), Wait::Breaker);
-    assert_eq!(
-        flows.wait_reason(&failing, reference(2_000_000)),
-        Wait::Turn
-    );
-    assert_eq!(std::iter::from_fn(|| flows.dequeue(now)).count(), 27);
+
+    let reason = |due, start| flows.wait_reason(&failing, reference(due), Time(start));
+    assert_eq!(reason(32, NOW.0.0), Wait::Breaker);
+    assert_eq!(reason(32, 2 * NOW.0.0 - 32), Wait::Breaker);
+    assert_eq!(reason(32, 2 * NOW.0.0), Wait::Turn);
+    assert_eq!(reason(2_000_000, 2_000_000), Wait::Turn);
 }
 
 #[test]
@@ -160,7 +165,7 @@ fn pause_holds_attempts_and_resume_reloads_them() {
     let (dropped, reload_from) = flows.drop_app("a");
     assert_eq!((dropped.len(), reload_from), (9, Some((Time(11), Seq(11)))));
     check_invariants(&flows);
-    assert_eq!(flows.wait_reason(&a, reference(11)), Wait::Paused);
+    assert_eq!(flows.wait_reason(&a, reference(11), NOW.0), Wait::Paused);
 }
 
 #[test]

@@ -20,6 +20,9 @@ use horolog::api::response_types::{CheckView, ClusterDto, MaintenanceRunView, No
 use horolog::model::Span;
 use horolog::raft::{DeliveryHold, TimingProfile};
 
+/// Each of many throttled tenants has a hold, and they all say about the same.
+const HOLDS_SHOWN_MAX: usize = 8;
+
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
     /// Shows the leader, the nodes and their shards.
@@ -432,7 +435,12 @@ fn print_targets(list: &Targets) {
         "as seen by node {}; each node tracks only its own deliveries",
         list.node
     ));
-    for hold in &list.holds {
+
+    for hold in list.holds.iter().take(HOLDS_SHOWN_MAX) {
         print_note(&hold.explanation);
+    }
+    if list.holds.len() > HOLDS_SHOWN_MAX {
+        let hidden = list.holds.len() - HOLDS_SHOWN_MAX;
+        print_note(&format!("--json lists {hidden} more"));
     }
 }

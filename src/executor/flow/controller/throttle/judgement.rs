@@ -165,11 +165,6 @@ impl Throttle {
         self.successes.increment(SECOND, seen.now);
         self.steady_successes.increment(STEADY_PERIOD, seen.now);
         let class = self.class_of(seen.standing, seen.now);
-        if class == Class::Overloaded
-            && let Some(sharing) = &mut self.sharing
-        {
-            sharing.on_success(seen.now);
-        }
 
         let excess = self
             .evidence

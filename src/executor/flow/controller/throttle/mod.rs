@@ -73,6 +73,8 @@ pub(in crate::executor::flow) struct Throttle {
     met_by_last_success: u32,
     /// The number of the scope's flows that have waiting attempts.
     backlogs: u32,
+    /// When that number last rose from zero.
+    backlog_since: Duration,
     /// The number of deliveries that have ended, which wraps around.
     ended: u32,
     forgotten_at: Option<Duration>,
@@ -168,6 +170,22 @@ impl Throttle {
             LimitKind::Concurrency(window) => Allowance::InFlight(window.size),
             LimitKind::Queue(bound) => Allowance::QueuePlaces(bound.size),
         })
+    }
+
+    fn active_pace(&self, now: Duration) -> Option<&Pace> {
+        match &self.active_limit(now)?.kind {
+            LimitKind::Rate(pace) => Some(pace),
+            _ => None,
+        }
+    }
+
+    pub fn is_capped(&self, now: Duration) -> bool {
+        self.active_pace(now)
+            .is_some_and(|pace| pace.is_capped(now))
+    }
+
+    pub fn is_due_to_429s(&self, now: Duration) -> bool {
+        self.active_pace(now).is_some_and(Pace::is_due_to_429s)
     }
 
     /// Returns when a delivery may start, or `None` if no limit applies to it.
@@ -268,6 +286,10 @@ impl Throttle {
     pub fn add_backlog(&mut self, now: Duration) {
         if self.active_limit(now).is_none() {
             self.limit = None;
+        }
+
+        if self.backlogs == 0 {
+            self.backlog_since = now;
         }
         self.backlogs += 1;
     }

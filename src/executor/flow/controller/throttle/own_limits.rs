@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use super::{Limit, LimitKind, SECOND, Throttle};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::controller::pace::{Pace, RATE_MIN};
+use crate::executor::flow::controller::lowest_rate::SUCCESS_GAP_MAX;
+use crate::executor::flow::controller::pace::Pace;
 use crate::executor::flow::controller::queue_bound::QueueBound;
 use crate::executor::flow::controller::{Observation, Ticket};
 use crate::executor::flow::key::AttemptKind;
@@ -22,11 +23,6 @@ const SLOW_JOB_MIN: Duration = Duration::from_millis(150);
 pub(in crate::executor::flow::controller) enum OwnLimit {
     Rate,
     Concurrency,
-}
-
-/// Returns whether a delivery has followed the previous one sooner than the lowest rate would let it.
-fn is_above_lowest_rate(ticket: Ticket) -> bool {
-    RATE_MIN * ticket.gap().as_secs_f64() < 1.0
 }
 
 impl Limit {
@@ -64,12 +60,12 @@ impl Throttle {
     }
 
     /// Starts a limit at the present load, after a 429 under the throttle of a wider scope.
-    pub fn adopt_limit(&mut self, ticket: Ticket, seen: &Observation) {
-        if self.limit.is_some() || bugs::on(Bug::LowestLimitHoldsAll) {
+    pub fn adopt_limit(&mut self, ticket: Ticket, last_success: Duration, seen: &Observation) {
+        if bugs::on(Bug::LowestLimitHoldsAll) {
             return;
         }
 
-        if self.may_limit_concurrency(ticket) {
+        if self.limit.is_none() && self.may_limit_concurrency(ticket) {
             let round_trip = self.queue.round_trip();
             let concurrency = self.concurrency_of(ticket);
             let bound = QueueBound::for_pool(ticket.ahead, concurrency, round_trip, seen.now);
@@ -77,10 +73,20 @@ impl Throttle {
             return;
         }
 
+        // A member without any quota would gain nothing from a rate of its own.
+        let has_quota = seen.now < last_success + SUCCESS_GAP_MAX;
         let accepted = self.successes.max(SECOND, seen.now);
-        let is_too_slow = accepted == 1 && bugs::on(Bug::SlowTenantsHoldAll);
-        if seen.has_backlog() && accepted > 0 && is_above_lowest_rate(ticket) && !is_too_slow {
+        let is_too_slow = accepted <= 1 && bugs::on(Bug::SlowTenantsHoldAll);
+        if !has_quota || !seen.has_backlog() || is_too_slow {
+            return;
+        }
+
+        // The member may have found its limit before the others made the wider throttle start.
+        if self.limit.is_none() {
             self.start_own_limit(LimitKind::Rate(Pace::new(accepted, seen)), seen);
+        }
+        if let Some(LimitKind::Rate(pace)) = self.limit.as_mut().map(|limit| &mut limit.kind) {
+            pace.assign_to_member(last_success);
         }
     }
 
@@ -104,8 +110,16 @@ impl Throttle {
         // A member that has never been rejected is released by its success.
         let stays_held = self.last_overload().is_some() || bugs::on(Bug::NewTenantGetsOwnLimit);
         if stays_held && self.limit.is_none() {
-            self.start_own_limit(LimitKind::Rate(Pace::new(LEAVING_RATE, seen)), seen);
+            let mut pace = Pace::new(LEAVING_RATE, seen);
+            pace.assign_to_member(seen.now);
+            self.start_own_limit(LimitKind::Rate(pace), seen);
         }
+    }
+
+    /// Ends a rate limit that the member has got under a wider throttle.
+    pub fn forget_own_rate(&mut self) {
+        self.limit
+            .take_if(|limit| matches!(&limit.kind, LimitKind::Rate(pace) if pace.is_of_member()));
     }
 
     fn start_own_limit(&mut self, kind: LimitKind, seen: &Observation) {
@@ -130,13 +144,13 @@ impl Throttle {
     }
 
     /// Returns whether a lower limit could have kept a delivery from being rejected.
-    pub fn could_have_prevented(&self, ticket: Ticket) -> bool {
+    pub fn could_have_prevented(&self, ticket: Ticket, now: Duration) -> bool {
         let Some(limit) = self.limit.as_ref().filter(|_| ticket.is_throttled) else {
             return false;
         };
 
         match &limit.kind {
-            LimitKind::Rate(_) => is_above_lowest_rate(ticket),
+            LimitKind::Rate(pace) => pace.lowest_rate(now) * ticket.gap().as_secs_f64() < 1.0,
             LimitKind::Queue(_) => ticket.ahead > 0,
             LimitKind::Concurrency(_) | LimitKind::Trial(_) => false,
         }

@@ -1,0 +1,83 @@
+//! Tests of the throttle that tenants share, and of what their holds say.
+
+use super::super::controller::Allowance;
+use super::gates::THROTTLED;
+use super::*;
+use crate::model::Endpoint;
+use crate::state::ActiveEndpoint;
+
+fn tenant(number: u64) -> FlowKey {
+    let endpoint = Arc::new(ActiveEndpoint::new("api", 1, Endpoint::default()));
+    FlowKey::new(
+        "shop".into(),
+        ("http://shop".into(), 0),
+        Some((endpoint, Some(&number.to_string()))),
+        AttemptKind::First,
+    )
+}
+
+fn at(seconds: u64) -> Duration {
+    NOW.1 + Duration::from_secs(seconds)
+}
+
+/// Returns flows in which this many tenants have been rejected, and share a throttle of one request a second.
+fn with_shared_throttle(tenants: u64) -> Flows {
+    let mut flows = flows(1_000, 1_000, 1_000);
+    for seq in 0..4 * tenants {
+        assert!(flows.push(&tenant(seq % tenants), reference(seq)));
+    }
+    for (key, _, permit) in dequeue_all(&mut flows) {
+        flows.release_permit(&key, permit, THROTTLED, NOW);
+    }
+
+    let throttle = &flows.gates.scopes[&tenant(0).path()].controller.throttle;
+    assert!(matches!(
+        throttle.allowance(NOW.1),
+        Some(Allowance::PerSecond(1.0))
+    ));
+    flows
+}
+
+#[test]
+fn idle_tenant_passes_those_that_have_waited_for_less_than_ten_seconds() {
+    let goes_first_after = |seconds: u64| {
+        let mut flows = with_shared_throttle(30);
+        let mut join = |number, now| {
+            assert!(flows.push(&tenant(number), reference(1_000 + number)));
+            flows.dequeue(now).is_some()
+        };
+
+        // Tenant 0 takes a turn and joins the line again. Tenant 1 has been idle for longer.
+        assert!(join(0, at(1)));
+        assert!(!join(0, at(1)));
+
+        let gate = *flows.waiters.keys().next().unwrap();
+        flows.timers.clear();
+        flows.gates.for_each_throttle(&tenant(0), |throttle| {
+            throttle.skip_turn(at(1 + seconds));
+        });
+        assert!(flows.push(&tenant(1), reference(2_000)));
+        assert!(flows.dequeue(at(1 + seconds)).is_none());
+
+        flows.waiters[&gate][0] == tenant(1).hash
+    };
+
+    assert!(goes_first_after(9));
+    assert!(!goes_first_after(10));
+}
+
+#[test]
+fn hold_of_a_tenant_advises_a_rate_per_key() {
+    let mut flows = with_shared_throttle(30);
+    let shared = flows.hold_of(&tenant(0), NOW.1).unwrap();
+    assert!(!shared.remedy.contains("--key-rate"), "{shared:?}");
+
+    // A success under an exhausted throttle gives the tenant one of its own.
+    assert!(flows.push(&tenant(0), reference(1_000)));
+    let (key, _, permit) = flows.dequeue(at(1)).unwrap();
+    flows.release_permit(&key, permit, SUCCESS, (NOW.0, at(1)));
+
+    let own = flows.hold_of(&tenant(0), at(1)).unwrap();
+    assert!(own.evidence.ends_with("at most 4 a second"), "{own:?}");
+    assert!(own.remedy.contains("--key-rate"), "{own:?}");
+}
