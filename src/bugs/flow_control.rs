@@ -391,8 +391,6 @@ macro_rules! with_flow_control_bugs {
         ShortBacklogGetsTrial = "short-backlog-gets-trial",
         /// Seeded bug: a lower rate seems to have ended errors that are only slow to arrive.
         TrialIgnoresSlowErrors = "trial-ignores-slow-errors",
-        /// Seeded bug: the 429s of tenants with their own limits use up a rate that seems to be shared.
-        RejectionsUseUpSharedRate = "rejections-use-up-shared-rate",
         /// Seeded bug: the burst that has led to a rate limit is taken for the size of a pool.
         BurstTakenForPool = "burst-taken-for-pool",
     } };

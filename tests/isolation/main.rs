@@ -972,11 +972,6 @@ fn tenants_with_less_than_one_request_a_second_do_not_starve_each_other() {
 }
 
 #[test]
-fn fast_tenant_is_not_capped_with_a_crowd_of_slow_ones() {
-    check_seeds(1, own_limits::check_fast_tenant_in_a_crowd);
-}
-
-#[test]
 fn cap_on_busy_tenants_does_not_hold_a_later_backlog() {
     check_seeds(2, own_limits::check_later_backlog);
 }

@@ -241,18 +241,6 @@ pub fn check_long_intervals(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// The faster tenant adds so little to the total that a cap on that would take most of its lead.
-pub fn check_fast_tenant_in_a_crowd(case: &mut Case) -> Verdict {
-    let per_second = case.pick(&[12, 16]);
-    let mut streams = vec![backlog(0, per_second)];
-    streams.extend((1..=case.pick(&[100, 140])).map(|key| backlog(key, 2)));
-    let tasks = run(case, streams);
-
-    let used = percent_used(&tasks[..1], per_second);
-    require!(used >= 60, "the faster tenant used {used} % of its limit");
-    Ok(())
-}
-
 /// Each tenant may run one request at a time, and gets 429 for a second one.
 pub fn check_limits_on_concurrency(case: &mut Case) -> Verdict {
     let (tenants, per_second) = case.pick(&[(15, 2), (40, 5)]);

@@ -325,20 +325,20 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FlowsTakeTurnsForTenants
         | Bug::OneRequestASecondIsTooMany
         | Bug::SlowTenantsTakeLargeSteps
-        | Bug::CapHoldsFastTenant
-        | Bug::CapStartsTooEarly
         | Bug::CapHoldsNewBacklog
         | Bug::HealthyTasksTakeTurnsOfRetries
         | Bug::ExplainedRejectionsStallGrowth
         | Bug::UnluckyTenantsStaySlow
         | Bug::SlowTenantsHoldAll
-        | Bug::RejectionsUseUpSharedRate
         | Bug::RefusalUnnoticed => &[Isolation],
         // In the models, other conditions for a trial fail first.
         Bug::OutageStartsTrial | Bug::ShortBacklogGetsTrial => {
             &[Tests("executor::flow::controller::trial_schedule")]
         }
         Bug::QuotaFloodedDuringTrial => &[Tests("executor::flow::controller::queue_bound")],
+        Bug::CapHoldsFastTenant | Bug::CapStartsTooEarly => {
+            &[Tests("executor::flow::controller::throttle::sharing")]
+        }
         Bug::CapMissesRaisedLimit => &[Tests("executor::flow::controller::cap")],
         Bug::TrialIgnoresSlowErrors => &[Tests("executor::flow::controller::rate_trial")],
         Bug::BurstTakenForPool => &[Tests("executor::flow::controller::throttle::judgement")],

@@ -297,11 +297,7 @@ impl Pace {
             successes.record(seen.now);
         }
 
-        // A 429 that a member's own limit explains has used none of what the members share.
-        let is_free = seen.is_explained
-            && self.is_capped(seen.now)
-            && !bugs::on(Bug::RejectionsUseUpSharedRate);
-        if seen.signal == Signal::Unsent || is_free {
+        if seen.signal == Signal::Unsent {
             self.limiter.refund(self.spacing());
         }
 

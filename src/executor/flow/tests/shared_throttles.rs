@@ -69,15 +69,19 @@ fn idle_tenant_passes_those_that_have_waited_for_less_than_ten_seconds() {
 #[test]
 fn hold_of_a_tenant_advises_a_rate_per_key() {
     let mut flows = with_shared_throttle(30);
-    let shared = flows.hold_of(&tenant(0), NOW.1).unwrap();
+    let mut deliver = |number, feedback, now| {
+        assert!(flows.push(&tenant(number), reference(1_000 + number)));
+        let (key, _, permit) = flows.dequeue(now).unwrap();
+        flows.release_permit(&key, permit, feedback, (NOW.0, now));
+        flows.hold_of(&key, now).unwrap()
+    };
+
+    let shared = deliver(0, THROTTLED, at(1));
+    assert!(shared.remedy.starts_with("Raise"), "{shared:?}");
     assert!(!shared.remedy.contains("--key-rate"), "{shared:?}");
 
-    // A success under an exhausted throttle gives the tenant one of its own.
-    assert!(flows.push(&tenant(0), reference(1_000)));
-    let (key, _, permit) = flows.dequeue(at(1)).unwrap();
-    flows.release_permit(&key, permit, SUCCESS, (NOW.0, at(1)));
-
-    let own = flows.hold_of(&tenant(0), at(1)).unwrap();
+    // A success under an exhausted throttle gives a tenant one of its own.
+    let own = deliver(1, SUCCESS, at(4));
     assert!(own.evidence.ends_with("at most 4 a second"), "{own:?}");
     assert!(own.remedy.contains("--key-rate"), "{own:?}");
 }
