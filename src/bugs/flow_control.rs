@@ -371,6 +371,8 @@ macro_rules! with_flow_control_bugs {
         SlowTenantsTakeLargeSteps = "slow-tenants-take-large-steps",
         /// Seeded bug: the total of busy tenants is capped although one is much faster than the others.
         CapHoldsFastTenant = "cap-holds-fast-tenant",
+        /// Seeded bug: a tenant whose burst has just been rejected counts as idle at a shared throttle.
+        RejectedBurstGoesFirst = "rejected-burst-goes-first",
         /// Seeded bug: a limit on the concurrency stays although requests get 429s while nothing else is in flight.
         QuotaFloodedDuringTrial = "quota-flooded-during-trial",
         /// Seeded bug: the total of busy tenants is capped before they have all left their shared throttle.

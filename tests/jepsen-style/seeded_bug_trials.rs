@@ -339,6 +339,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::CapHoldsFastTenant | Bug::CapStartsTooEarly => {
             &[Tests("executor::flow::controller::throttle::sharing")]
         }
+        Bug::RejectedBurstGoesFirst => &[Tests("executor::flow::tests::shared_throttles")],
         Bug::CapMissesRaisedLimit => &[Tests("executor::flow::controller::cap")],
         Bug::TrialIgnoresSlowErrors => &[Tests("executor::flow::controller::rate_trial")],
         Bug::BurstTakenForPool => &[Tests("executor::flow::controller::throttle::judgement")],

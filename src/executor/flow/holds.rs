@@ -275,7 +275,7 @@ impl Flows {
             ),
             _ if has_own_limits(key) => (
                 "they have reached the rate or concurrency that the endpoint allows".to_owned(),
-                "Raise it with `horolog endpoint set`.",
+                "If the receiver can take more, raise it with `horolog endpoint set`.",
             ),
             _ => (
                 self.describe_slots(key, in_flight),

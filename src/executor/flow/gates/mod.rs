@@ -79,7 +79,8 @@ pub(super) struct Scope {
     pub turn_record: TurnRecord,
     /// Only the narrowest scope's is used.
     failing_urls: FailingUrls,
-    /// When the narrowest scope last started a delivery under the throttle of a wider one.
+    /// When the narrowest scope last started a delivery under the throttle of a wider one, or had its backlog
+    /// rejected outside it.
     last_shared_turn: Duration,
     /// The total size of an origin's large tasks in flight.
     pub large_bytes: usize,

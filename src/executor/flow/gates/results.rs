@@ -236,6 +236,16 @@ impl Gates {
             self.share_backlog(key);
         }
 
+        // A tenant whose burst has just met its limit would only be rejected again if it went first.
+        if signal == Signal::RateLimited
+            && seen.has_backlog()
+            && !pass.is_throttled_with_others()
+            && !bugs::on(Bug::RejectedBurstGoesFirst)
+            && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0])
+        {
+            narrowest.last_shared_turn = now;
+        }
+
         if is_throttled {
             self.make_room(key, now);
             self.watch_sharing(key, seen);

@@ -85,3 +85,18 @@ fn hold_of_a_tenant_advises_a_rate_per_key() {
     assert!(own.evidence.ends_with("at most 4 a second"), "{own:?}");
     assert!(own.remedy.contains("--key-rate"), "{own:?}");
 }
+
+#[test]
+fn tenant_whose_backlog_has_just_been_rejected_gets_no_head_start() {
+    let last_turn_with = |backlog: u64| {
+        let mut flows = flows(1, 1_000, 1_000);
+        (0..=backlog).for_each(|seq| assert!(flows.push(&tenant(0), reference(seq))));
+
+        let (key, _, permit) = dequeue_all(&mut flows).remove(0);
+        flows.release_permit(&key, permit, THROTTLED, (NOW.0, at(1)));
+        flows.gates.last_shared_turn(&key)
+    };
+
+    assert_eq!(last_turn_with(1), at(1));
+    assert_eq!(last_turn_with(0), Duration::ZERO);
+}

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{Limit, LimitKind, SECOND, Throttle};
+use super::{BACKLOG_MIN, Limit, LimitKind, SECOND, Throttle};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::controller::lowest_rate::SUCCESS_GAP_MAX;
 use crate::executor::flow::controller::pace::Pace;
@@ -77,7 +77,7 @@ impl Throttle {
         let has_quota = seen.now < last_success + SUCCESS_GAP_MAX;
         let accepted = self.successes.max(SECOND, seen.now);
         let is_too_slow = accepted <= 1 && bugs::on(Bug::SlowTenantsHoldAll);
-        if !has_quota || !seen.has_backlog() || is_too_slow {
+        if !has_quota || seen.waiting < BACKLOG_MIN || is_too_slow {
             return;
         }
 

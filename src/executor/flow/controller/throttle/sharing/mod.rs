@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::{Limit, LimitKind, Throttle};
+use super::{BACKLOG_MIN, Limit, LimitKind, Throttle};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::controller::cap::Cap;
 use crate::executor::flow::controller::pace::Pace;
@@ -31,8 +31,6 @@ const FIRST_CAP_TIME: Duration = Duration::from_secs(8);
 const CAP_TIME: Duration = Duration::from_secs(60);
 /// After a cap that has not ended the rejections, the next starts this much later.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
-/// A member that was not measured ends a cap when this many of its attempts wait.
-const NEW_BACKLOG_MIN: usize = 3;
 
 fn is_about(value: f64, expected: f64) -> bool {
     expected > 0.0 && (value - expected).abs() <= STEADY_TOLERANCE * expected
@@ -168,7 +166,7 @@ impl Sharing {
     /// Returns whether a member has a backlog that the measurement for the last cap has missed.
     fn is_new_backlog(&self, load: MemberLoad, waiting: usize) -> bool {
         load.backlog_since + 2 * PERIOD > self.cap_start
-            && waiting >= NEW_BACKLOG_MIN
+            && waiting >= BACKLOG_MIN
             && !bugs::on(Bug::CapHoldsNewBacklog)
     }
 }
