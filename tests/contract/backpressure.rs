@@ -307,8 +307,8 @@ fn cluster_targets_explains_the_eight_largest_holds() {
     for number in 0..10 {
         let url = receiver().url(&format!("/hourly{number}"));
         let endpoint = json!({ "url": url, "rate": "1/h" });
-        node.put(&format!("/v1/apps/shop/endpoints/e{number}"), &endpoint)
-            .expect(201);
+        let endpoint_path = format!("/v1/apps/shop/endpoints/e{number}");
+        node.send("PUT", &endpoint_path, &[], &endpoint).expect(200);
 
         tasks.extend((0..2 + number).map(|n| task("shop", &format!("{number}-{n}"), &url)));
     }
