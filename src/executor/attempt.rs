@@ -11,27 +11,36 @@ use super::flow::{FlowKey, TargetFeedback};
 use super::prepared_attempt::PreparedAttempt;
 use super::pushback::Pushback;
 use super::remote::route::{AttemptRoute, RouteTry};
-use super::slot::AttemptSlot;
+use super::slot::{AttemptSlot, PlacedAttempt};
 use crate::model::{
     CrowdedOut, Failed, Level, LogEvent, RetryUncounted, Snooze, Span, Time, Verdict,
 };
 
 impl ExecutorContext {
     /// Spawns the task that starts and runs an attempt.
-    pub fn spawn(self: &Arc<Self>, prepared: Box<PreparedAttempt>, slot: AttemptSlot) {
+    pub fn spawn(self: &Arc<Self>, attempt: PlacedAttempt) {
         let context = self.clone();
         self.deliveries.spawn_on(
             async move {
-                let mut slot = slot;
-                slot.polled = true;
                 tokio::select! {
                     biased;
                     () = context.abandon.cancelled() => {}
-                    () = context.run_attempt(prepared, &mut slot) => {}
+                    () = context.run_with_successors(attempt) => {}
                 }
             },
             &self.runtime,
         );
+    }
+
+    /// Runs an attempt, and then each one that inherits its permit. That saves a task for every delivery
+    /// of a backlog.
+    async fn run_with_successors(self: &Arc<Self>, first: PlacedAttempt) {
+        let mut next = Some(first);
+        while let Some((prepared, mut slot)) = next {
+            slot.polled = true;
+            self.run_attempt(prepared, &mut slot).await;
+            next = slot.pass_on();
+        }
     }
 
     /// Starts the attempt, executes it and sends its outcome. Its concurrency permit (in `slot`) is

@@ -8,14 +8,12 @@
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use smallvec::SmallVec;
-
 use super::context::{ExecutorContext, LOOKUP_BATCH_SIZE};
-use super::core::{Core, PlacementChoice};
+use super::core::{Batch, Core, PlacementChoice};
 use super::flow::{AttemptRef, DeliveryPermit, FlowKey, TargetFeedback};
 use super::prepare::{Lookup, LookupRequest};
 use super::prepared_attempt::PreparedAttempt;
-use super::slot::AttemptSlot;
+use super::slot::{AttemptSlot, PlacedAttempt};
 use crate::model::{NodeId, Placement, Time};
 use crate::raft::LiveNodes;
 
@@ -25,8 +23,8 @@ const OFFLOAD_AFTER: Duration = Duration::from_secs(1);
 /// scans all targets.
 const OFFLOAD_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The end of a delivery usually starts just one other, which is not worth an allocation.
-type Batch<T> = SmallVec<[T; 2]>;
+/// Starts an attempt that has left its queue. It is called without the lock.
+pub(super) type StartAttempt<'a> = dyn FnMut(&Arc<ExecutorContext>, PlacedAttempt) + 'a;
 
 impl ExecutorContext {
     /// Reads the due attempts from the replicated state. Starts those for which a concurrency
@@ -54,15 +52,15 @@ impl ExecutorContext {
         drop(core);
         // Start local attempts first.
         placed.sort_by_key(|(_, slot)| slot.is_remote());
-        for (prepared, slot) in placed {
-            self.spawn(prepared, slot);
+        for attempt in placed {
+            self.spawn(attempt);
         }
     }
 
     /// Grants permits to queued attempts until there are no more permits or no more attempts.
     pub fn dispatch_queued(self: &Arc<Self>) {
         let now = (self.clock.wall(), self.clock.steady());
-        self.dispatch_queued_locked(self.lock(), now);
+        self.dispatch_queued_locked(self.lock(), now, &mut Self::spawn);
     }
 
     /// Like `dispatch_queued`, for a caller that holds the lock and has read the clocks. Releases the lock.
@@ -70,11 +68,12 @@ impl ExecutorContext {
         self: &Arc<Self>,
         core: MutexGuard<'_, Core>,
         now: (Time, Duration),
+        start: &mut StartAttempt<'_>,
     ) {
-        let mut has_more = self.dispatch_batch(core, now);
+        let mut has_more = self.dispatch_batch(core, now, start);
         while has_more {
             let now = (self.clock.wall(), self.clock.steady());
-            has_more = self.dispatch_batch(self.lock(), now);
+            has_more = self.dispatch_batch(self.lock(), now, start);
         }
     }
 
@@ -83,8 +82,9 @@ impl ExecutorContext {
         self: &Arc<Self>,
         mut core: MutexGuard<'_, Core>,
         (wall, monotonic): (Time, Duration),
+        start: &mut StartAttempt<'_>,
     ) -> bool {
-        let mut taken = core.dequeue_overdue(LOOKUP_BATCH_SIZE, wall, monotonic);
+        let mut taken = Batch::from_vec(core.dequeue_overdue(LOOKUP_BATCH_SIZE, wall, monotonic));
         let was_overdue = !taken.is_empty();
         if !was_overdue {
             taken = core.dequeue(LOOKUP_BATCH_SIZE, monotonic);
@@ -127,8 +127,8 @@ impl ExecutorContext {
                         let mut core = self.lock();
                         self.place_attempt(&mut core, (prepared, Some(permit)), view.as_ref())
                     };
-                    if let Some((prepared, slot)) = placed {
-                        self.spawn(prepared, slot);
+                    if let Some(attempt) = placed {
+                        start(self, attempt);
                     }
                 }
                 Err(request) => {
@@ -201,7 +201,7 @@ impl ExecutorContext {
         core: &mut Core,
         (mut prepared, permit): (Box<PreparedAttempt>, Option<DeliveryPermit>),
         view: Option<&LiveNodes>,
-    ) -> Option<(Box<PreparedAttempt>, AttemptSlot)> {
+    ) -> Option<PlacedAttempt> {
         let wall = self.clock.wall();
         let monotonic = self.clock.steady();
         let is_anywhere =
@@ -274,7 +274,7 @@ impl ExecutorContext {
         prepared: Box<PreparedAttempt>,
         choice: PlacementChoice,
         permit: Option<DeliveryPermit>,
-    ) -> (Box<PreparedAttempt>, AttemptSlot) {
+    ) -> PlacedAttempt {
         let slot = AttemptSlot::new(self, &prepared, choice, permit);
         (prepared, slot)
     }
@@ -288,7 +288,7 @@ impl ExecutorContext {
         prepared: Box<PreparedAttempt>,
         choice: PlacementChoice,
         permit: Option<DeliveryPermit>,
-    ) -> (Box<PreparedAttempt>, AttemptSlot) {
+    ) -> PlacedAttempt {
         for node in choice.nodes() {
             core.outbound.add(*node, &prepared.key.app);
         }
@@ -359,8 +359,8 @@ impl ExecutorContext {
             }
         }
         drop(core);
-        for (prepared, slot) in placed {
-            self.spawn(prepared, slot);
+        for attempt in placed {
+            self.spawn(attempt);
         }
     }
 }

@@ -5,8 +5,12 @@ use std::sync::Arc;
 use super::AttemptId;
 use super::context::ExecutorContext;
 use super::core::PlacementChoice;
+use super::dispatch::StartAttempt;
 use super::flow::{DeliveryPermit, FlowKey, TargetFeedback};
 use super::prepared_attempt::PreparedAttempt;
+
+/// An attempt that is about to start, with the capacity that it occupies.
+pub(super) type PlacedAttempt = (Box<PreparedAttempt>, AttemptSlot);
 
 /// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
 /// the load of any other nodes that execute it. Releases them on drop, even after a panic.
@@ -23,6 +27,7 @@ pub(super) struct AttemptSlot {
     /// Whether the attempt's tokio task has been polled.
     pub polled: bool,
     pub(super) started: bool,
+    is_released: bool,
 }
 
 impl AttemptSlot {
@@ -42,6 +47,7 @@ impl AttemptSlot {
             url_hash: prepared.url_hash(),
             polled: false,
             started: false,
+            is_released: false,
         }
     }
 
@@ -50,10 +56,27 @@ impl AttemptSlot {
     pub fn is_remote(&self) -> bool {
         self.choice != PlacementChoice::Local
     }
-}
 
-impl Drop for AttemptSlot {
-    fn drop(&mut self) {
+    /// Releases the capacity, and returns a queued attempt that the caller must run next, if there is one.
+    pub fn pass_on(mut self) -> Option<PlacedAttempt> {
+        let mut successor = None;
+        self.release(&mut |context, attempt| {
+            // A handler may never yield, so a series of them would keep other tasks off this thread.
+            if successor.is_none() && attempt.0.handler().is_none() {
+                successor = Some(attempt);
+            } else {
+                context.spawn(attempt);
+            }
+        });
+        successor
+    }
+
+    /// Releases the capacity, and calls `start` with each queued attempt that can start now.
+    fn release(&mut self, start: &mut StartAttempt<'_>) {
+        if std::mem::replace(&mut self.is_released, true) {
+            return;
+        }
+
         let wall = self.context.clock.wall();
         let monotonic = self.context.clock.steady();
         let mut core = self.context.lock();
@@ -77,7 +100,14 @@ impl Drop for AttemptSlot {
             self.context.timer.wake();
         }
         if self.permit.is_some() {
-            self.context.dispatch_queued_locked(core, (wall, monotonic));
+            self.context
+                .dispatch_queued_locked(core, (wall, monotonic), start);
         }
+    }
+}
+
+impl Drop for AttemptSlot {
+    fn drop(&mut self) {
+        self.release(&mut ExecutorContext::spawn);
     }
 }

@@ -34,6 +34,7 @@ use refusals::Refusals;
 use released_shards::ReleasedShards;
 
 pub(super) use placement::PlacementChoice;
+pub(super) use queueing::Batch;
 
 /// The result of [`Core::try_start`], which atomically checks whether an attempt may start and
 /// marks it as started.

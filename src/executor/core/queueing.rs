@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::Core;
 use super::attempt_table::AttemptPhase;
 use crate::executor::AttemptId;
@@ -12,6 +14,9 @@ use crate::model::{Time, Wait};
 /// Interval of the periodic check for attempts that were dropped from memory and can now be
 /// reloaded, and for queued attempts that have expired.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The end of a delivery usually starts just one other, which is not worth an allocation.
+pub type Batch<T> = SmallVec<[T; 1]>;
 
 impl Core {
     /// Grants a due attempt a permit if one is available immediately, and queues it otherwise.
@@ -44,8 +49,8 @@ impl Core {
         &mut self,
         max: usize,
         monotonic: Duration,
-    ) -> Vec<(Arc<FlowKey>, AttemptRef, DeliveryPermit)> {
-        let mut taken = Vec::new();
+    ) -> Batch<(Arc<FlowKey>, AttemptRef, DeliveryPermit)> {
+        let mut taken = Batch::new();
         while taken.len() < max && self.may_start(monotonic) {
             let Some((key, reference, permit)) = self.flows.dequeue(monotonic) else {
                 break;

@@ -2,14 +2,12 @@
 //! a pooled connection would wait for its whole timeout, and look like a slow receiver.
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use http::Extensions;
 use hyper_util::client::legacy::Error;
 use hyper_util::client::legacy::connect::Connected;
 use socket2::SockRef;
@@ -18,6 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::cause::socket_error;
+use super::connection_state::ConnectionState;
 use super::send_queue::SendQueue;
 use crate::exhaustion::is_exhaustion;
 
@@ -37,9 +36,7 @@ pub(super) fn is_unacknowledged(error: &Error) -> bool {
 /// Returns whether the peer's host has acknowledged no data at all on a connection whose request has timed
 /// out. The connection is then reset, because the kernel would otherwise deliver the request minutes later.
 pub(super) fn withdraw_if_unacknowledged(connection: &Connected) -> bool {
-    let mut extras = Extensions::new();
-    connection.get_extras(&mut extras);
-    let Some(socket) = extras.get::<Arc<SocketHandle>>() else {
+    let Some(socket) = ConnectionState::of(connection) else {
         return false;
     };
 
@@ -52,18 +49,10 @@ pub(super) fn withdraw_if_unacknowledged(connection: &Connected) -> bool {
     is_stuck
 }
 
-/// Lets a request reach the socket that hyper owns.
-pub(super) struct SocketHandle {
-    /// The local and the peer's address, if the kernel can be asked about them.
-    addresses: Option<(SocketAddr, SocketAddr)>,
-    written: AtomicU64,
-    must_reset: AtomicBool,
-}
-
 /// A TCP stream whose packets must be acknowledged. Its peer may still be slow to read or respond.
 pub struct AckDeadline {
     stream: TcpStream,
-    handle: Arc<SocketHandle>,
+    state: Arc<ConnectionState>,
     is_enabled: bool,
     /// Runs from a write until the send queue is found empty.
     checks: Option<Interval>,
@@ -73,28 +62,27 @@ pub struct AckDeadline {
 impl AckDeadline {
     pub(super) fn new(stream: TcpStream, is_enabled: bool) -> AckDeadline {
         let addresses = stream.local_addr().ok().zip(stream.peer_addr().ok());
-        let handle = Arc::new(SocketHandle {
+        let state = Arc::new(ConnectionState {
             addresses: addresses.filter(|_| cfg!(target_os = "linux")),
-            written: AtomicU64::new(0),
-            must_reset: AtomicBool::new(false),
+            ..ConnectionState::default()
         });
 
         AckDeadline {
             stream,
-            handle,
+            state,
             is_enabled: is_enabled && cfg!(target_os = "linux"),
             checks: None,
             stuck_checks: 0,
         }
     }
 
-    pub(super) fn handle(&self) -> Arc<SocketHandle> {
-        self.handle.clone()
+    pub(super) fn state(&self) -> Arc<ConnectionState> {
+        self.state.clone()
     }
 
     fn before_write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         // hyper would keep the connection until it has written the rest of a large request.
-        if self.handle.must_reset.load(Ordering::Relaxed) {
+        if self.state.must_reset.load(Ordering::Relaxed) {
             return Err(UNACKNOWLEDGED.into());
         }
 
@@ -111,7 +99,7 @@ impl AckDeadline {
 
     fn after_write(&self, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Ok(bytes)) = result {
-            self.handle
+            self.state
                 .written
                 .fetch_add(bytes as u64, Ordering::Relaxed);
         }
@@ -133,7 +121,7 @@ impl AckDeadline {
                 0
             };
             if self.stuck_checks >= STUCK_CHECKS_MAX && queue.retries >= RETRIES_MIN {
-                self.handle.must_reset.store(true, Ordering::Relaxed);
+                self.state.must_reset.store(true, Ordering::Relaxed);
                 return Err(io::Error::new(
                     UNACKNOWLEDGED,
                     "packets are not acknowledged",
@@ -163,7 +151,7 @@ impl AckDeadline {
 
 impl Drop for AckDeadline {
     fn drop(&mut self) {
-        if self.handle.must_reset.load(Ordering::Relaxed) {
+        if self.state.must_reset.load(Ordering::Relaxed) {
             // If this fails, the connection is closed normally.
             let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
         }

@@ -33,10 +33,17 @@ impl Socket {
         // An HTTP/2 server says which requests it has not processed, so a race with it is harmless.
         let is_http2 = matches!(self, Socket::Tls(_, Some(_)));
         TokioIo::new(ConnectorStream {
+            idle: IdleTimer::start(self.tcp().state()),
             socket: self,
-            idle: IdleTimer::start(),
             can_expire: has_idle_timeout && !is_http2,
         })
+    }
+
+    fn tcp(&self) -> &AckDeadline {
+        match self {
+            Socket::Plain(stream) | Socket::Proxied(stream) => stream,
+            Socket::Tls(stream, _) => stream.get_ref().0,
+        }
     }
 }
 
@@ -55,13 +62,7 @@ impl ConnectorStream {
 
 impl Connection for ConnectorStream {
     fn connected(&self) -> Connected {
-        let tcp = match &self.socket {
-            Socket::Plain(stream) | Socket::Proxied(stream) => stream,
-            Socket::Tls(stream, _) => stream.get_ref().0,
-        };
-        let connected = Connected::new()
-            .extra(self.idle.timeout.clone())
-            .extra(tcp.handle());
+        let connected = Connected::new().extra(self.socket.tcp().state());
 
         match &self.socket {
             Socket::Tls(_, Some(_)) => connected.negotiated_h2(),

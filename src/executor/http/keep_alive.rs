@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use http::uri::{Authority, Scheme, Uri};
-use http::{Extensions, HeaderName, Response};
+use http::{HeaderName, Response};
 use hyper_util::client::legacy::connect::Connected;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::connection_state::ConnectionState;
 use crate::executor::ConnectionAge;
 
 static KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
@@ -35,29 +36,21 @@ const SERVERS_MAX: usize = 16_384;
 #[error("the connection has been idle for too long")]
 pub(super) struct Expired;
 
-/// A connection's idle timeout, which each of its responses carries and sets.
-#[derive(Clone, Debug, Default)]
-pub(super) struct IdleTimeout(Arc<Mutex<Option<Duration>>>);
-
 /// Returns whether a response has arrived on the connection.
 pub(super) fn has_responded(connection: &Connected) -> bool {
-    let mut extras = Extensions::new();
-    connection.get_extras(&mut extras);
-    extras
-        .get()
-        .is_some_and(|IdleTimeout(timeout)| timeout.lock().is_some())
+    ConnectionState::of(connection).is_some_and(|state| state.idle_timeout.lock().is_some())
 }
 
 /// Measures the time from a connection's start or last response to its next request.
 pub(super) struct IdleTimer {
-    pub timeout: IdleTimeout,
+    connection: Arc<ConnectionState>,
     last_read: Option<Instant>,
 }
 
 impl IdleTimer {
-    pub fn start() -> IdleTimer {
+    pub fn start(connection: Arc<ConnectionState>) -> IdleTimer {
         IdleTimer {
-            timeout: IdleTimeout::default(),
+            connection,
             last_read: Some(Instant::now()),
         }
     }
@@ -69,7 +62,7 @@ impl IdleTimer {
     /// Fails with [`Expired`] once the timeout has passed.
     pub fn before_write(&mut self) -> io::Result<()> {
         if let Some(since) = self.last_read
-            && since.elapsed() > self.timeout.0.lock().unwrap_or(IDLE_TIMEOUT)
+            && since.elapsed() > self.connection.idle_timeout.lock().unwrap_or(IDLE_TIMEOUT)
         {
             return Err(io::Error::other(Expired));
         }
@@ -104,10 +97,10 @@ impl KeepAlive {
             Some(5..) => IDLE_TIMEOUT_MAX,
         };
 
-        let Some(IdleTimeout(of_connection)) = response.extensions().get() else {
+        let Some(connection) = response.extensions().get::<Arc<ConnectionState>>() else {
             return ConnectionAge::Unknown;
         };
-        match of_connection.lock().replace(timeout) {
+        match connection.idle_timeout.lock().replace(timeout) {
             Some(_) => ConnectionAge::Reused,
             None => ConnectionAge::New,
         }
@@ -140,7 +133,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn connection_that_was_never_used_expires_too() {
-        let mut timer = IdleTimer::start();
+        let mut timer = IdleTimer::start(Arc::default());
         tokio::time::advance(2 * IDLE_TIMEOUT).await;
         assert!(timer.before_write().is_err());
     }
@@ -150,12 +143,12 @@ mod tests {
         let keep_alive = KeepAlive::default();
         let uri = |host: usize| format!("http://host{host}.example").parse().unwrap();
         let timeout_of = |host| {
-            let timeout = IdleTimeout::default();
+            let connection = Arc::new(ConnectionState::default());
             let response = Response::builder()
                 .header("keep-alive", "max=9, timeout=5")
-                .extension(timeout.clone());
+                .extension(connection.clone());
             keep_alive.on_response(&uri(host), &response.body(()).unwrap());
-            timeout.0.lock().unwrap()
+            connection.idle_timeout.lock().unwrap()
         };
 
         (0..SERVERS_MAX).for_each(|host| keep_alive.on_early_close(&uri(host)));

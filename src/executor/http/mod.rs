@@ -10,6 +10,7 @@ mod ack_deadline;
 mod address_kind;
 mod cause;
 mod connection;
+mod connection_state;
 mod connector;
 mod credential_cache;
 mod dns;
