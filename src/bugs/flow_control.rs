@@ -219,6 +219,10 @@ macro_rules! with_flow_control_bugs {
         BacklogRetakesTurn = "backlog-retakes-turn",
         /// Seeded bug: a backlog that exceeds a rate limit offers turns for which there is no token.
         TurnsLeaveNoGap = "turns-leave-no-gap",
+        /// Seeded bug: tenants with backlogs give no turns to another that they crowd out of their shared limit.
+        TenantsGiveNoTurns = "tenants-give-no-turns",
+        /// Seeded bug: such tenants leave a single turn empty, however soon the next one comes.
+        TenantsLeaveShortGap = "tenants-leave-short-gap",
         /// Seeded bug: an endpoint that is never rejected gives turns to a path that is.
         HealthyEndpointGivesTurns = "healthy-endpoint-gives-turns",
         /// Seeded bug: a single rejection entitles a path to an endpoint's turns.
@@ -363,6 +367,12 @@ macro_rules! with_flow_control_bugs {
         FutileTrialBecomesLimit = "futile-trial-becomes-limit",
         /// Seeded bug: tenants keep to their own throttles although a light one is rejected because of them.
         SharedLimitUnnoticed = "shared-limit-unnoticed",
+        /// Seeded bug: the 429s of a tenant without quota drive down the rate that it shares with busy ones.
+        EmptyQuotaDrainsSharedRate = "empty-quota-drains-shared-rate",
+        /// Seeded bug: tenants with their own rates send without regard to each other, and collide at a strict limit.
+        TenantsCollide = "tenants-collide",
+        /// Seeded bug: one 429 limits the concurrency of a tenant without a backlog.
+        LightTenantGetsOwnConcurrency = "light-tenant-gets-own-concurrency",
         /// Seeded bug: under a shared throttle, a tenant gets a turn for each of its flows, in the order of arrival.
         FlowsTakeTurnsForTenants = "flows-take-turns-for-tenants",
         /// Seeded bug: a tenant's own rate never falls below one request a second.

@@ -40,6 +40,9 @@ impl ExecutorContext {
             slot.polled = true;
             self.run_attempt(prepared, &mut slot).await;
             next = slot.pass_on();
+
+            // An attempt that has been cancelled meanwhile ends without an await.
+            tokio::task::coop::consume_budget().await;
         }
     }
 

@@ -60,12 +60,13 @@ impl AttemptSlot {
     /// Releases the capacity, and returns a queued attempt that the caller must run next, if there is one.
     pub fn pass_on(mut self) -> Option<PlacedAttempt> {
         let mut successor = None;
-        self.release(&mut |context, attempt| {
+        self.release(&mut |context, (prepared, mut slot)| {
             // A handler may never yield, so a series of them would keep other tasks off this thread.
-            if successor.is_none() && attempt.0.handler().is_none() {
-                successor = Some(attempt);
+            if successor.is_none() && prepared.handler().is_none() {
+                slot.polled = true;
+                successor = Some((prepared, slot));
             } else {
-                context.spawn(attempt);
+                context.spawn((prepared, slot));
             }
         });
         successor

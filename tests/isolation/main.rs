@@ -26,6 +26,7 @@ mod protection;
 mod quick_pool;
 mod random_errors;
 mod receiver;
+mod shared_limits;
 mod slow_pool;
 mod slow_rejections;
 mod turns;
@@ -979,4 +980,34 @@ fn cap_on_busy_tenants_does_not_hold_a_later_backlog() {
 #[test]
 fn healthy_tasks_do_not_take_the_turns_of_their_tenants_retries() {
     check_seeds(3, own_limits::check_retries_of_a_busy_tenant);
+}
+
+#[test]
+fn busy_tenants_give_turns_to_a_light_one() {
+    check_seeds(2, shared_limits::check_light_tenant);
+}
+
+#[test]
+fn light_tenant_with_slow_jobs_keeps_up() {
+    check_seeds(1, shared_limits::check_slow_jobs);
+}
+
+#[test]
+fn tenants_without_quota_do_not_drain_a_shared_rate() {
+    check_seeds(1, shared_limits::check_later_tenants_without_quota);
+}
+
+#[test]
+fn stray_429s_do_not_put_a_tenant_under_a_shared_limit() {
+    check_seeds(1, shared_limits::check_exempt_tenant);
+}
+
+#[test]
+fn shared_limit_does_not_hold_a_tenant_with_a_higher_one() {
+    check_seeds(1, shared_limits::check_later_tenant_with_a_high_limit);
+}
+
+#[test]
+fn tenants_do_not_collide_at_a_strict_limit() {
+    check_seeds(1, shared_limits::check_strict_limit);
 }

@@ -330,12 +330,17 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::ExplainedRejectionsStallGrowth
         | Bug::UnluckyTenantsStaySlow
         | Bug::SlowTenantsHoldAll
+        | Bug::TenantsGiveNoTurns
+        | Bug::TenantsCollide
+        | Bug::LightTenantGetsOwnConcurrency
+        | Bug::EmptyQuotaDrainsSharedRate
         | Bug::RefusalUnnoticed => &[Isolation],
         // In the models, other conditions for a trial fail first.
         Bug::OutageStartsTrial | Bug::ShortBacklogGetsTrial => {
             &[Tests("executor::flow::controller::trial_schedule")]
         }
         Bug::QuotaFloodedDuringTrial => &[Tests("executor::flow::controller::queue_bound")],
+        Bug::TenantsLeaveShortGap => &[Tests("executor::flow::turns")],
         Bug::CapHoldsFastTenant | Bug::CapStartsTooEarly => {
             &[Tests("executor::flow::controller::throttle::sharing")]
         }

@@ -45,22 +45,22 @@ pub(super) enum Grant {
     Turn {
         follows_gap: bool,
     },
-    /// Only a request that follows another path's can have lost a token to it.
+    /// Only a request that follows another path's or tenant's can have lost a token to it.
     Nothing {
-        follows_other_path: bool,
+        follows_other: bool,
     },
 }
 
 impl Grant {
     pub fn follows_own_request(self) -> bool {
-        matches!(self, Grant::Nothing { follows_other_path } if !follows_other_path)
+        matches!(self, Grant::Nothing { follows_other } if !follows_other)
     }
 }
 
 impl Default for Grant {
     fn default() -> Grant {
         Grant::Nothing {
-            follows_other_path: false,
+            follows_other: false,
         }
     }
 }
@@ -189,8 +189,8 @@ pub(super) struct Handover {
     /// The deliveries in flight that have taken an offer.
     taken: u32,
     pub need: Need,
-    /// The path of the latest delivery to start.
-    pub latest_path: ScopeId,
+    /// The path of the latest delivery to start, or its key if that takes turns on its own.
+    pub latest_claimant: ScopeId,
     /// Until when a path is shut out. A busy path that stays within its limits may cause that without any
     /// sign of crowding.
     pub shuts_out_until: Duration,

@@ -8,6 +8,7 @@ use super::handover::{Grant, PATIENCE};
 use super::key::GateKind;
 use super::place_gates::{is_beside_backlog, is_minor, shares_pool};
 use super::target_feedback::Signal;
+use super::turn_gates::claimant;
 use super::turns::TurnUse;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
@@ -61,16 +62,17 @@ impl Flows {
         }
 
         let path = self.gates.scopes.get(&key.path())?;
-        let wait_for = |kind, has_offer| {
-            if path.claim.is_trial_due(key.kind, next, now) {
+        let wait_for = |claimant: &Scope, kind, has_offer| {
+            if claimant.claim.is_trial_due(key.kind, next, now) {
                 return None;
             }
             self.offer_gate(key, kind, has_offer, now)
         };
-        if path.claim.is_active(now)
+        if let Some(claimant) = self.gates.scopes.get(&claimant(key, origin, now))
+            && claimant.claim.is_active(now)
             && let Some(turns) = self.turns_for(key, origin, now)
         {
-            return wait_for(GateKind::Turn, turns.has_offer(now));
+            return wait_for(claimant, GateKind::Turn, turns.has_offer(now));
         }
 
         if shares_pool(path, origin, now) {
@@ -81,7 +83,7 @@ impl Flows {
         }
 
         if is_full && needs_place(path, origin, now) {
-            return wait_for(GateKind::Place, origin.handover.has_offer(now));
+            return wait_for(path, GateKind::Place, origin.handover.has_offer(now));
         }
 
         let paused_until = origin.handover.paused_until();
@@ -125,15 +127,22 @@ impl Flows {
     /// Records the start of a delivery, and returns what it has been handed.
     pub(super) fn take_grant(&mut self, key: &FlowKey, next: AttemptRef, now: Duration) -> Grant {
         let gate = self.handover_gate(key, next, now);
-        let ids = [&key.path(), &key.origin()];
-        let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
+        let Some(origin) = self.gates.scopes.get_mut(&key.origin()) else {
             return Grant::default();
         };
-        let previous_path = std::mem::replace(&mut origin.handover.latest_path, key.path());
+        let id = claimant(key, origin, now);
+        let follows_other = std::mem::replace(&mut origin.handover.latest_claimant, id) != id
+            || bugs::on(Bug::OwnBurstsTakeTurns);
+
+        let ids = [&id, &key.origin()];
+        let [Some(claimant), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
+            return Grant::Nothing { follows_other };
+        };
 
         // Trying without a place is futile for a path that is shut out, so each of its attempts may wait.
-        let shares_pool = shares_pool(path, origin, now);
-        let is_shut_out = path.claim.is_shut_out() || (shares_pool && path.trials.are_futile());
+        let shares_pool = shares_pool(claimant, origin, now);
+        let is_shut_out =
+            claimant.claim.is_shut_out() || (shares_pool && claimant.trials.are_futile());
         if is_shut_out
             && !bugs::on(Bug::BacklogGetsNoPlaces)
             && let Some(flow) = self.flows.get_mut(&key.hash)
@@ -156,10 +165,8 @@ impl Flows {
                 Grant::Turn { follows_gap }
             }
             _ => {
-                path.claim.on_unaided_start(key.kind, next, now);
-                let follows_other_path =
-                    previous_path != key.path() || bugs::on(Bug::OwnBurstsTakeTurns);
-                Grant::Nothing { follows_other_path }
+                claimant.claim.on_unaided_start(key.kind, next, now);
+                Grant::Nothing { follows_other }
             }
         }
     }
@@ -172,8 +179,12 @@ impl Flows {
         feedback: &TargetFeedback,
         (wall, now): (Time, Duration),
     ) {
-        let ids = [&key.path(), &key.origin()];
-        let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
+        let Some(origin) = self.gates.scopes.get(&key.origin()) else {
+            return;
+        };
+        let id = claimant(key, origin, now);
+        let ids = [&id, &key.origin()];
+        let [Some(claimant), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
             return;
         };
         if feedback.was_ignored() {
@@ -184,24 +195,27 @@ impl Flows {
         match grant {
             Grant::Place => {
                 origin.handover.give_back(now);
-                path.claim.record_handed_over(key.kind, signal, (wall, now));
+                claimant
+                    .claim
+                    .record_handed_over(key.kind, signal, (wall, now));
             }
             Grant::CountedPlace => origin.places.on_guest_end(),
             Grant::Turn { .. } if signal == Signal::Success => {
-                path.claim.on_aided_success(key.kind, now);
+                claimant.claim.on_aided_success(key.kind, now);
             }
             Grant::Turn { follows_gap } if signal.is_rejection() => {
                 if follows_gap {
-                    path.turn_record.bar(now);
+                    claimant.turn_record.bar(now);
                 } else if let Some(turns) = &mut origin.turns {
                     turns.leave_gaps(now);
                 }
             }
             Grant::Turn { .. } => {}
-            Grant::Nothing { follows_other_path } => {
-                path.turn_record
-                    .record_unaided(signal.is_rejection(), follows_other_path, now);
-                record_unaided(path, origin, feedback, (wall, now));
+            Grant::Nothing { follows_other } => {
+                claimant
+                    .turn_record
+                    .record_unaided(signal.is_rejection(), follows_other, now);
+                record_unaided(claimant, origin, feedback, (wall, now));
             }
         }
 
@@ -210,7 +224,7 @@ impl Flows {
         } else if signal == Signal::Success {
             if matches!(grant, Grant::Place | Grant::CountedPlace)
                 && may_be_full(origin, now)
-                && let Some(need) = path.claim.need(now)
+                && let Some(need) = claimant.claim.need(now)
             {
                 origin.handover.need = need;
                 if grant == Grant::Place && self.gates.has_peers {

@@ -234,6 +234,10 @@ impl Flows {
                 ),
                 "Give the receiver more workers, or limit its busy path with `horolog endpoint set --concurrency`.",
             ),
+            (GateKind::Turn, _) if key.key.is_some() && self.giver_at(gate) == Some(key.path()) => (
+                "the receiver has turned such requests away while other keys use up its rate limit, so they wait briefly for one of those keys' turns".to_owned(),
+                "Raise the receiver's limit, or keep all keys below it with `horolog endpoint set --rate`.",
+            ),
             (GateKind::Turn, _) => (
                 format!(
                     "the receiver has turned such requests away while {} uses up its rate limit, so they wait briefly for one of that path's turns",

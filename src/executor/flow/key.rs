@@ -116,6 +116,12 @@ pub(super) struct GateId {
     pub is_main_line: bool,
 }
 
+impl GateId {
+    pub fn is_throttle_of(self, scope: ScopeId) -> bool {
+        self.kind == GateKind::Throttle && self.scope == scope
+    }
+}
+
 impl ScopeId {
     pub(super) fn gate(self, kind: GateKind) -> GateId {
         GateId {

@@ -114,6 +114,9 @@ impl Flows {
         was_woken: bool,
         now: Duration,
     ) -> Option<Gate> {
+        let handover = self.handover_gate(key, next, now);
+        let giver = handover.and_then(|gate| self.giver_at(gate.id));
+
         let limits = (&self.limits, self.free_permits());
         let has_had_its_turns = || {
             self.flows
@@ -126,15 +129,15 @@ impl Flows {
         };
 
         let has_line = |gate| !was_woken && self.waiters.contains_key(&line_at(gate));
-        let gate = self.gates.check(key, limits, has_line, now).or_else(|| {
-            [
-                self.bytes_gate(key, next),
-                self.handover_gate(key, next, now),
-            ]
-            .into_iter()
-            .flatten()
-            .find(|gate| gate.admission != Admission::Now || has_line(gate.id))
-        })?;
+        let gate = self
+            .gates
+            .check(key, limits, has_line, giver, now)
+            .or_else(|| {
+                [self.bytes_gate(key, next), handover]
+                    .into_iter()
+                    .flatten()
+                    .find(|gate| gate.admission != Admission::Now || has_line(gate.id))
+            })?;
         Some(Gate {
             id: line_at(gate.id),
             ..gate

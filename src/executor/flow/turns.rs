@@ -4,6 +4,8 @@
 //! path's request is then rejected, or else it causes the rejection of the next one. A path that has been
 //! turned away therefore waits for the backlog's next turn, and starts in its stead. `handover.rs` bounds
 //! those waits, and does the same for the places of a worker pool.
+//!
+//! Several tenants or paths with backlogs give their turns together, also to another tenant of their path class.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -20,12 +22,21 @@ const TURNS_PER_DELIVERY_MIN: u32 = 3;
 const FEW_PER_SECOND: u32 = 2;
 /// A backlog keeps one turn after it has offered this many.
 const OFFERS_IN_A_ROW_MAX: u32 = 3;
+/// Several backlogs earn one empty turn with this many others, and can save up four. That bounds what the gaps
+/// cost them if many tenants need one.
+const TURNS_PER_EMPTY_TURN: u32 = 8;
+const GAP_CREDIT_MAX: u32 = 4 * TURNS_PER_EMPTY_TURN;
+/// Those backlogs begin a gap only if they can afford this many empty turns.
+const EMPTY_TURNS_MIN: u32 = 2;
 /// A backlog has ended if it has missed two turns, and this much time for a late timer.
 const TIMER_MARGIN: Duration = Duration::from_millis(100);
 /// For this long after a rejection, the backlog is probably above the receiver's rate.
 const EXCESS_TIME: Duration = Duration::from_secs(1);
 /// A path collides often if that happens to this many of its latest eight deliveries.
 const OFTEN_COLLISIONS: u32 = 3;
+/// An endpoint gives turns for this long after a collision. Collisions are rare while it gives them, and cannot
+/// recur if the other path always comes just after the endpoint's requests.
+const COLLISION_MEMORY: Duration = Duration::from_secs(120);
 /// This many rejections in a row are due to an outage, and not to collisions.
 const OUTAGE_REJECTIONS: u32 = 3;
 /// A path that is rejected even after a gap gets no turns for this long. The first time may be bad luck.
@@ -34,22 +45,36 @@ const BAR_TIME_MIN: Duration = Duration::from_secs(3);
 const BAR_FACTOR: u32 = 4;
 const BAR_TIME_MAX: Duration = Duration::from_secs(60);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CadenceSource {
+    /// An endpoint's rate. Unlike a throttle, that cannot speed up to make up for a lost turn.
+    Endpoint,
+    Throttle,
+    /// The total of several members with backlogs. Their turns come at uneven intervals.
+    Members,
+}
+
 /// The rate at which a backlog is sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cadence {
-    /// The scope of the throttle or endpoint that sets it.
+    /// The scope that sets it.
     pub scope: ScopeId,
-    /// Whether it is an endpoint's. Unlike a throttle, that cannot speed up to make up for a lost turn.
-    pub is_configured: bool,
+    pub source: CadenceSource,
     pub interval: Duration,
 }
 
 impl Cadence {
+    pub fn is_configured(self) -> bool {
+        self.source == CadenceSource::Endpoint
+    }
+
     /// Returns whether the backlog can afford to give turns. An endpoint needs a sign that its limit is shared.
     pub fn may_give_turns(self, giver: &TurnRecord, now: Duration) -> bool {
-        let has_collided = giver.last_collision.is_some_and(|at| now < at + CLAIM_TIME);
+        let has_collided = giver
+            .last_collision
+            .is_some_and(|at| now < at + COLLISION_MEMORY);
 
-        !self.is_configured || has_collided || bugs::on(Bug::HealthyEndpointGivesTurns)
+        !self.is_configured() || has_collided || bugs::on(Bug::HealthyEndpointGivesTurns)
     }
 
     /// Returns whether there are enough turns for a path with this many deliveries a second, and for the attempts
@@ -86,6 +111,8 @@ pub(super) struct Turns {
     is_taken: bool,
     offers_in_a_row: u32,
     gaps_until: Duration,
+    gap_start: Duration,
+    gap_credit: u32,
 }
 
 impl Turns {
@@ -97,6 +124,8 @@ impl Turns {
             is_taken: false,
             offers_in_a_row: 0,
             gaps_until: Duration::ZERO,
+            gap_start: now,
+            gap_credit: GAP_CREDIT_MAX,
         }
     }
 
@@ -106,23 +135,54 @@ impl Turns {
 
     /// Decides what becomes of a turn that has just come.
     pub fn advance(&mut self, giver: &TurnRecord, is_awaited: bool, now: Duration) -> TurnUse {
-        let needs_gap = (giver.was_rejected_within(EXCESS_TIME, now) || now < self.gaps_until)
-            && !bugs::on(Bug::TurnsLeaveNoGap);
+        if self.latest != TurnUse::Gap {
+            self.gap_start = now;
+        }
+        let follows_gap = self.has_left_gap(now);
 
-        let follows_gap = self.latest == TurnUse::Gap;
         self.latest = if !is_awaited || self.offers_in_a_row == OFFERS_IN_A_ROW_MAX {
             self.offers_in_a_row = 0;
             TurnUse::Kept
-        } else if needs_gap && !follows_gap {
+        } else if !follows_gap && self.should_leave_gap(giver, now) {
             TurnUse::Gap
         } else {
             self.offers_in_a_row += 1;
             TurnUse::Offered { follows_gap }
         };
 
+        self.gap_credit = if self.latest == TurnUse::Gap {
+            self.gap_credit.saturating_sub(TURNS_PER_EMPTY_TURN)
+        } else {
+            GAP_CREDIT_MAX.min(self.gap_credit + 1)
+        };
         self.latest_at = now;
         self.is_taken = false;
         self.latest
+    }
+
+    fn has_left_gap(&self, now: Duration) -> bool {
+        let is_too_short = self.cadence.source == CadenceSource::Members
+            && now < self.gap_start + self.cadence.interval
+            && !bugs::on(Bug::TenantsLeaveShortGap);
+
+        self.latest == TurnUse::Gap && !is_too_short
+    }
+
+    fn should_leave_gap(&self, giver: &TurnRecord, now: Duration) -> bool {
+        if bugs::on(Bug::TurnsLeaveNoGap) {
+            return false;
+        }
+
+        // Some of the members are always trying for more, so the receiver never has a token to spare.
+        if self.cadence.source == CadenceSource::Members {
+            let empty_turns = if self.latest == TurnUse::Gap {
+                1
+            } else {
+                EMPTY_TURNS_MIN
+            };
+            return self.gap_credit >= empty_turns * TURNS_PER_EMPTY_TURN;
+        }
+        giver.was_rejected_within(EXCESS_TIME, now) || now < self.gaps_until
     }
 
     pub fn has_offer(&self, now: Duration) -> bool {
@@ -141,7 +201,7 @@ impl Turns {
     }
 }
 
-/// How one path has fared, as far as that decides whether it gives and takes turns. A *collision* is the
+/// How one path or key has fared, as far as that decides whether it gives and takes turns. A *collision* is the
 /// rejection of a request that has followed one of another path.
 #[derive(Debug, Default)]
 pub(super) struct TurnRecord {
@@ -158,7 +218,7 @@ pub(super) struct TurnRecord {
 
 impl TurnRecord {
     /// Records the result of a delivery that has not been handed anything.
-    pub fn record_unaided(&mut self, was_rejected: bool, follows_other_path: bool, now: Duration) {
+    pub fn record_unaided(&mut self, was_rejected: bool, follows_other: bool, now: Duration) {
         if was_rejected {
             self.last_rejection = Some(now);
             self.rejections_in_a_row = self.rejections_in_a_row.saturating_add(1);
@@ -166,7 +226,7 @@ impl TurnRecord {
             self.rejections_in_a_row = 0;
         }
 
-        let has_collided = was_rejected && follows_other_path;
+        let has_collided = was_rejected && follows_other;
         self.results = (self.results << 1) | u8::from(has_collided);
         if has_collided {
             self.last_collision = Some(now);
@@ -194,7 +254,7 @@ impl TurnRecord {
 
     pub fn may_take_turns(&self, cadence: Cadence, now: Duration) -> bool {
         let is_justified =
-            self.collides_often || !cadence.is_configured || bugs::on(Bug::RareErrorsTakeTurns);
+            self.collides_often || !cadence.is_configured() || bugs::on(Bug::RareErrorsTakeTurns);
 
         is_justified && now >= self.bar.end
     }
@@ -218,7 +278,11 @@ mod tests {
     fn cadence(is_configured: bool, interval: u64) -> Cadence {
         Cadence {
             scope: ScopeId::default(),
-            is_configured,
+            source: if is_configured {
+                CadenceSource::Endpoint
+            } else {
+                CadenceSource::Throttle
+            },
             interval: Duration::from_millis(interval),
         }
     }
@@ -259,6 +323,38 @@ mod tests {
     }
 
     #[test]
+    fn several_backlogs_leave_a_gap_of_one_interval_or_four_turns() {
+        let empty_turns = |millis_apart: u64| {
+            let mut turns = turns();
+            turns.cadence.source = CadenceSource::Members;
+
+            let times = (0..).map(|turn| at(turn * millis_apart));
+            let uses = times.map(|now| turns.advance(&TurnRecord::default(), true, now));
+            uses.take_while(|turn| *turn == TurnUse::Gap).count()
+        };
+
+        assert_eq!([50, 49, 17, 0].map(empty_turns), [1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn several_backlogs_earn_two_empty_turns_with_16_others() {
+        let is_gap_after = |turns_used| {
+            let mut turns = turns();
+            turns.cadence.source = CadenceSource::Members;
+            turns.gap_credit = 0;
+
+            let mut advance = |is_awaited| turns.advance(&TurnRecord::default(), is_awaited, at(0));
+            for _ in 0..turns_used {
+                advance(false);
+            }
+            advance(true) == TurnUse::Gap
+        };
+
+        assert!(!is_gap_after(15));
+        assert!(is_gap_after(16));
+    }
+
+    #[test]
     fn offer_lasts_20_milliseconds_and_serves_one_attempt() {
         let mut turns = turns();
         turns.advance(&TurnRecord::default(), true, at(0));
@@ -275,13 +371,13 @@ mod tests {
     }
 
     #[test]
-    fn endpoint_gives_turns_only_for_30_seconds_after_a_collision() {
+    fn endpoint_gives_turns_only_for_two_minutes_after_a_collision() {
         let gives = |is_configured, now| {
             cadence(is_configured, 50).may_give_turns(&rejected_at_zero(), at(now))
         };
 
-        assert!(gives(false, 60_000));
-        assert!(gives(true, 29_999) && !gives(true, 30_000));
+        assert!(gives(false, 120_000));
+        assert!(gives(true, 119_999) && !gives(true, 120_000));
     }
 
     #[test]

@@ -34,7 +34,7 @@ use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 pub use breaker::{BreakerSettings, BreakerState};
-pub(super) use throttle::{Allowance, Throttle};
+pub(super) use throttle::{Allowance, BACKLOG_MIN, Throttle};
 
 /// Probes that hang keep the next one waiting for this long, however long their timeout is.
 const PROBE_PATIENCE: Duration = Duration::from_secs(10);

@@ -46,6 +46,9 @@ const GROWTH_STEP: f64 = 0.5;
 const GROWTH_STEPS_MAX: usize = 8;
 /// A member's step is at most this share of its rate.
 const MEMBER_STEP_SHARE_MAX: f64 = 0.2;
+/// A rate that interleaves the requests of members is at most this multiple of its use, plus this many a second.
+const INTERLEAVING_HEADROOM: f64 = 1.15;
+const INTERLEAVING_MARGIN: f64 = 2.0;
 /// For this long after a rejection, a rate grows only if it is used.
 const CAUTIOUS_FOR: Duration = Duration::from_secs(20);
 
@@ -93,6 +96,8 @@ pub(super) struct Pace {
     last_rejection: Duration,
     since: Duration,
     pub pool: PoolDetector,
+    /// Until then, the rate only spaces out the requests of members that have rates of their own.
+    interleaves_until: Duration,
     /// While there is one, it decides the rate.
     cap: Option<Cap>,
     /// If this is the rate of one member among many (`throttle/own_limits.rs`), its successes decide how far
@@ -127,6 +132,7 @@ impl Pace {
             since: rejected.now,
             pool: PoolDetector::default(),
             member_successes: None,
+            interleaves_until: Duration::ZERO,
             cap: None,
             clock_offset: rejected
                 .wall
@@ -173,6 +179,12 @@ impl Pace {
             self.good_rounds = GROWTH.len();
             self.lull_rate = RATE_MAX;
         }
+    }
+
+    /// Keeps the rate close to its use. The requests of several members would otherwise often come together,
+    /// and a shared limit without a burst would reject them however slow each member is.
+    pub fn interleave_until(&mut self, until: Duration) {
+        self.interleaves_until = until;
     }
 
     pub fn start_cap(&mut self, cap: Cap) {
@@ -362,6 +374,10 @@ impl Pace {
         } else if self.rate <= twice_the_use || now >= self.last_rejection + CAUTIOUS_FOR {
             self.speed_up(round);
         }
+        if now < self.interleaves_until && !bugs::on(Bug::TenantsCollide) {
+            let highest = INTERLEAVING_HEADROOM * round.sent / elapsed + INTERLEAVING_MARGIN;
+            self.rate = self.rate.min(highest);
+        }
         self.rate = self.rate.clamp(self.lowest_rate(now), RATE_MAX);
         if let Some(cap) = &mut self.cap {
             cap.end_round();
@@ -486,5 +502,20 @@ mod tests {
 
         assert_eq!(is_cut_by(false, &[1, 1, 2, 1]), [false, false, true, true]);
         assert_eq!(is_cut_by(true, &[1]), [true]);
+    }
+
+    #[test]
+    fn interleaving_keeps_the_rate_within_15_percent_and_two_a_second_of_its_use() {
+        let rate_after_round = |until_millis| {
+            let mut pace = Pace::new(150, &rejection(0));
+            pace.interleave_until(Duration::from_millis(until_millis));
+
+            pace.round.sent = 100.0;
+            pace.end_round(ROUND_TIME);
+            pace.rate().round()
+        };
+
+        assert_eq!(rate_after_round(1_001), 117.0);
+        assert!(rate_after_round(1_000) > 150.0);
     }
 }

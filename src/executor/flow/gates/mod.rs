@@ -1,6 +1,7 @@
 //! The gates that a delivery has to pass: the limits that the user has set, the controllers of its
 //! scopes, and its share of the slots and permits.
 
+mod quota;
 mod results;
 
 pub(super) use results::Circumstances;
@@ -21,7 +22,7 @@ use super::places::{Places, RejectionRuns};
 use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::trials::Trials;
-use super::turns::{Cadence, TurnRecord, Turns};
+use super::turns::{TurnRecord, Turns};
 use super::{FlowKey, FlowLimits};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
@@ -65,7 +66,7 @@ pub(super) struct Scope {
     pub flooded_until: Duration,
     /// Only an origin's is used.
     pub handover: Handover,
-    /// Only a path's is used.
+    /// Only a path's or a key's is used.
     pub claim: Claim,
     /// Only an origin's are used.
     pub places: Places,
@@ -75,7 +76,7 @@ pub(super) struct Scope {
     pub rejection_runs: RejectionRuns,
     /// Only an origin has them.
     pub turns: Option<Box<Turns>>,
-    /// Only a path's is used.
+    /// Only a path's or a key's is used.
     pub turn_record: TurnRecord,
     /// Only the narrowest scope's is used.
     failing_urls: FailingUrls,
@@ -144,12 +145,13 @@ fn configured(key: &FlowKey) -> impl Iterator<Item = (ScopeId, Option<RateSpacin
 
 impl Gates {
     /// Returns the first gate that is closed to a delivery of `key`, or else the first at which
-    /// `has_line` says that others are waiting.
+    /// `has_line` says that others are waiting. It is exempt from the throttle of a scope that gives it a turn.
     pub fn check(
         &mut self,
         key: &FlowKey,
         (limits, free_permits): (&FlowLimits, usize),
         has_line: impl Fn(GateId) -> bool,
+        giver: Option<ScopeId>,
         now: Duration,
     ) -> Option<Gate> {
         let mut closed = None;
@@ -176,7 +178,9 @@ impl Gates {
             }
         }
         for gate in self.controller_gates(key, limits, now) {
-            visit(gate.id, gate.admission);
+            if giver.is_none_or(|giver| !gate.id.is_throttle_of(giver)) {
+                visit(gate.id, gate.admission);
+            }
         }
         self.visit_slot_gates(key, limits, now, &mut visit);
 
@@ -279,15 +283,15 @@ impl Gates {
         }
     }
 
-    /// Uses up one of a flow's turns without a delivery.
-    pub fn skip_turn(&mut self, key: &FlowKey, cadence: Cadence, now: Duration) {
-        if !cadence.is_configured {
-            if let Some(scope) = self.scopes.get_mut(&cadence.scope) {
+    /// Uses up one of a flow's turns at a throttle or an endpoint's rate without a delivery.
+    pub fn skip_turn(&mut self, key: &FlowKey, gate: GateId, now: Duration) {
+        if gate.kind == GateKind::Throttle {
+            if let Some(scope) = self.scopes.get_mut(&gate.scope) {
                 scope.controller.throttle.skip_turn(now);
             }
         } else if let Some(spacing) = key.policy().and_then(RateSpacing::of_endpoint) {
-            let gate = self.limits.entry(cadence.scope).or_default();
-            gate.limiter.take(spacing, now);
+            let limit = self.limits.entry(gate.scope).or_default();
+            limit.limiter.take(spacing, now);
         }
     }
 

@@ -163,6 +163,11 @@ impl Gates {
         let mut findings = Findings::default();
         let mut is_explained = false;
 
+        // The 429s of an unthrottled burst come in a row under any limit, and are what starts a wider throttle.
+        let is_out_of_quota = seen.signal == Signal::RateLimited
+            && pass.is_throttled()
+            && self.is_out_of_quota(key, seen.now);
+
         for (depth, id) in key.scopes().iter().enumerate() {
             let Some(scope) = self.scopes.get_mut(id) else {
                 continue;
@@ -200,6 +205,7 @@ impl Gates {
             is_explained = seen.signal == Signal::RateLimited
                 && controller.throttle.could_have_prevented(ticket, seen.now)
                 && !bugs::on(Bug::OwnLimitsShareThrottle);
+            is_explained |= is_out_of_quota;
 
             findings.is_crowded |= controller.shows_crowding(ticket, &seen);
             let standing = seen.standing.widen(Some(controller), &limits.breaker);

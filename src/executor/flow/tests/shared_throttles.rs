@@ -100,3 +100,27 @@ fn tenant_whose_backlog_has_just_been_rejected_gets_no_head_start() {
     assert_eq!(last_turn_with(1), at(1));
     assert_eq!(last_turn_with(0), Duration::ZERO);
 }
+
+#[test]
+fn eighth_rejection_in_a_row_shows_an_empty_quota_if_others_have_ten_successes_a_second() {
+    let is_out_of_quota = |earlier_rejections: u64, other_successes: u64| {
+        let mut flows = flows(1_000, 1_000, 1_000);
+        for seq in 0..earlier_rejections + other_successes {
+            let (number, feedback) = if seq < earlier_rejections {
+                (0, THROTTLED)
+            } else {
+                (1, SUCCESS)
+            };
+
+            assert!(flows.push(&tenant(number), reference(seq)));
+            let (key, _, permit) = flows.dequeue(NOW.1).unwrap();
+            flows.release_permit(&key, permit, feedback, NOW);
+        }
+        flows.gates.is_out_of_quota(&tenant(0), NOW.1)
+    };
+
+    assert!(is_out_of_quota(7, 10));
+
+    assert!(!is_out_of_quota(6, 10));
+    assert!(!is_out_of_quota(7, 9));
+}

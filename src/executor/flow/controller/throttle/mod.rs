@@ -40,7 +40,7 @@ const END_AFTER: Duration = Duration::from_secs(30);
 /// another gate. The backlog would flood the receiver when that opens.
 const UNANSWERED_END_AFTER: Duration = Duration::from_secs(600);
 /// With fewer waiting attempts, a member may just be one that sends little and has had bad luck.
-const BACKLOG_MIN: usize = 3;
+pub(in crate::executor::flow) const BACKLOG_MIN: usize = 3;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// What a throttle allows at the moment.

@@ -65,7 +65,8 @@ impl Throttle {
             return;
         }
 
-        if self.limit.is_none() && self.may_limit_concurrency(ticket) {
+        let is_busy = seen.has_backlog() || bugs::on(Bug::LightTenantGetsOwnConcurrency);
+        if self.limit.is_none() && is_busy && self.may_limit_concurrency(ticket) {
             let round_trip = self.queue.round_trip();
             let concurrency = self.concurrency_of(ticket);
             let bound = QueueBound::for_pool(ticket.ahead, concurrency, round_trip, seen.now);

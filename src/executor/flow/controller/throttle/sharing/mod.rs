@@ -108,6 +108,10 @@ impl Measurement {
         period.unexplained_rejections += u32::from(!load.has_own_limit);
     }
 
+    fn are_several_busy(&self, now: Duration) -> bool {
+        self.busy_members.len() > 1 && now < self.last_busy + BREAK_MAX
+    }
+
     /// Returns the accepted rate, if the members have stopped speeding up and none is far ahead.
     fn steady_rate(&self) -> Option<f64> {
         let [_, latest, earlier] = self.periods;
@@ -180,6 +184,14 @@ impl Throttle {
         }
     }
 
+    /// Returns the successes per second, if several members with backlogs are being rejected.
+    pub fn rate_of_busy_members(&self, now: Duration) -> Option<f64> {
+        let are_busy = self.sharing.as_ref()?.measurement.are_several_busy(now);
+        let rate = self.successes_per_second(now);
+
+        (are_busy && rate > 0 && !bugs::on(Bug::TenantsGiveNoTurns)).then_some(rate.into())
+    }
+
     /// Records a result of a throttled member. Returns whether a cap has ended the rejections, so that the
     /// member needs no rate of its own.
     pub fn watch_sharing(&mut self, member: u64, load: MemberLoad, seen: &Observation) -> bool {
@@ -206,6 +218,12 @@ impl Throttle {
         if is_rejected && seen.has_backlog() && !seen.standing.kind.is_retry() {
             let sharing = self.sharing.get_or_insert_default();
             sharing.measurement.on_backlog_rejected(member, load, now);
+            if sharing.measurement.are_several_busy(now)
+                && let Some(LimitKind::Rate(pace)) =
+                    self.limit.as_mut().map(|limit| &mut limit.kind)
+            {
+                pace.interleave_until(now + BREAK_MAX);
+            }
             self.cap_if_due(seen);
         } else if seen.signal == Signal::Success
             && let Some(sharing) = &mut self.sharing
