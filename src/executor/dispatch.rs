@@ -13,7 +13,7 @@ use super::core::{Batch, Core, PlacementChoice};
 use super::flow::{AttemptRef, DeliveryPermit, FlowKey, TargetFeedback};
 use super::prepare::{Lookup, LookupRequest};
 use super::prepared_attempt::PreparedAttempt;
-use super::slot::{AttemptSlot, PlacedAttempt};
+use super::slot::{AttemptSlot, PlacedAttempt, StartAttempt};
 use crate::model::{NodeId, Placement, Time};
 use crate::raft::LiveNodes;
 
@@ -22,9 +22,6 @@ const OFFLOAD_AFTER: Duration = Duration::from_secs(1);
 /// Minimum interval between checks whether queued attempts should move to other nodes. Each check
 /// scans all targets.
 const OFFLOAD_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Starts an attempt that has left its queue. It is called without the lock.
-pub(super) type StartAttempt<'a> = dyn FnMut(&Arc<ExecutorContext>, PlacedAttempt) + 'a;
 
 impl ExecutorContext {
     /// Reads the due attempts from the replicated state. Starts those for which a concurrency

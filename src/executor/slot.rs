@@ -5,12 +5,14 @@ use std::sync::Arc;
 use super::AttemptId;
 use super::context::ExecutorContext;
 use super::core::PlacementChoice;
-use super::dispatch::StartAttempt;
 use super::flow::{DeliveryPermit, FlowKey, TargetFeedback};
 use super::prepared_attempt::PreparedAttempt;
 
 /// An attempt that is about to start, with the capacity that it occupies.
 pub(super) type PlacedAttempt = (Box<PreparedAttempt>, AttemptSlot);
+
+/// Starts an attempt that has left its queue. It is called without the lock.
+pub(super) type StartAttempt<'a> = dyn FnMut(&Arc<ExecutorContext>, PlacedAttempt) + 'a;
 
 /// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
 /// the load of any other nodes that execute it. Releases them on drop, even after a panic.
