@@ -149,6 +149,20 @@ def limited_backlog(limit: int, path: str = "/hooks", tenant: str = "a") -> Stre
     return replace(BACKLOG, path=path, latency_ms=30, limit=limit, count=80 * limit, tenants=(tenant,))
 
 
+def backlogs_and_orders(count: int, are_tenants: bool) -> list[Stream]:
+    """Returns backlogs for over a minute of 40 requests a second, and one task a second in the same application."""
+    names = [f"list{index}" for index in range(count)] + ["orders"]
+    backlog = replace(BACKLOG, latency_ms=30, count=6_000 // count)
+    streams = [backlog] * count + [replace(FEW_ORDERS, app=backlog.app, rate=0.97)]
+
+    return [
+        replace(stream, path="/hooks", tenants=(name,)) if are_tenants else replace(stream, path=f"/{name}")
+        for stream, name in zip(streams, names, strict=True)
+    ]
+
+
+PER_TENANT: dict[str, object] = {"per_key": {"label": "tenant", "concurrency": 10}}
+
 #: In these, several paths or tenants want more than the receiver allows.
 SHARING = [
     Case("shared-pool", [BACKLOG, FEW_ORDERS], TEN_WORKERS),
@@ -158,11 +172,20 @@ SHARING = [
     Case("shared-pool-endpoint", [BACKLOG, BATCHED_ORDERS], TEN_WORKERS_429, {"concurrency": 9}),
     Case("shared-rate", [BACKLOG, FEW_ORDERS], Behaviour(rate=40, burst=10)),
     Case("shared-rate-no-burst", [BACKLOG, FEW_ORDERS], Behaviour(rate=40, burst=1)),
+    Case("shared-rate-paths", backlogs_and_orders(4, are_tenants=False), Behaviour(rate=40, burst=10)),
+    Case("shared-rate-paths-no-burst", backlogs_and_orders(4, are_tenants=False), Behaviour(rate=40, burst=1)),
+    Case("shared-rate-tenants", backlogs_and_orders(8, are_tenants=True), Behaviour(rate=40, burst=10), PER_TENANT),
+    Case(
+        "shared-rate-tenants-no-burst",
+        backlogs_and_orders(8, are_tenants=True),
+        Behaviour(rate=40, burst=1),
+        PER_TENANT,
+    ),
     Case("own-limits-paths", [limited_backlog(20, path) for path in ("/mails", "/texts", "/letters")]),
     Case(
         "own-limits-tenants",
         [limited_backlog(limit, tenant=f"t{index}") for index, limit in enumerate((5, 5, 10, 10, 20))],
-        endpoint={"per_key": {"label": "tenant", "concurrency": 10}},
+        endpoint=PER_TENANT,
     ),
 ]
 

@@ -98,7 +98,10 @@ def capacity_left_for(load: Load) -> float:
     if load.stream.limit:
         return load.stream.limit
     if behaviour.rate:
-        return behaviour.rate - sum(stream.rate for stream in others)
+        # Several backlogs should get equal shares.
+        steady = [stream for stream in others if stream.goal != Goal.CAPACITY]
+        backlogs = len(load.case.streams) - len(steady)
+        return (behaviour.rate - sum(stream.rate for stream in steady)) / backlogs
 
     busy_ms = sum(stream.rate * stream.latency_ms for stream in others)
     return (behaviour.workers * 1000 - busy_ms) / load.stream.latency_ms

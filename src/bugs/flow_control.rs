@@ -365,7 +365,7 @@ macro_rules! with_flow_control_bugs {
         TrialIgnoresQueue = "trial-ignores-queue",
         /// Seeded bug: the trial of a lower rate becomes a limit although the errors go on.
         FutileTrialBecomesLimit = "futile-trial-becomes-limit",
-        /// Seeded bug: tenants keep to their own throttles although a light one is rejected because of them.
+        /// Seeded bug: tenants that share a limit never try a joint rate.
         SharedLimitUnnoticed = "shared-limit-unnoticed",
         /// Seeded bug: the 429s of a tenant without quota drive down the rate that it shares with busy ones.
         EmptyQuotaDrainsSharedRate = "empty-quota-drains-shared-rate",
@@ -379,23 +379,37 @@ macro_rules! with_flow_control_bugs {
         OneRequestASecondIsTooMany = "one-request-a-second-is-too-many",
         /// Seeded bug: a tenant's own rate grows by half a request a second, however low it is.
         SlowTenantsTakeLargeSteps = "slow-tenants-take-large-steps",
-        /// Seeded bug: the total of busy tenants is capped although one is much faster than the others.
-        CapHoldsFastTenant = "cap-holds-fast-tenant",
         /// Seeded bug: a tenant whose burst has just been rejected counts as idle at a shared throttle.
         RejectedBurstGoesFirst = "rejected-burst-goes-first",
         /// Seeded bug: a limit on the concurrency stays although requests get 429s while nothing else is in flight.
         QuotaFloodedDuringTrial = "quota-flooded-during-trial",
-        /// Seeded bug: the total of busy tenants is capped before they have all left their shared throttle.
-        CapStartsTooEarly = "cap-starts-too-early",
-        /// Seeded bug: a cap on the total of busy tenants also holds a backlog that begins later.
-        CapHoldsNewBacklog = "cap-holds-new-backlog",
-        /// Seeded bug: a cap on the total of busy tenants never tries a higher rate.
-        CapMissesRaisedLimit = "cap-misses-raised-limit",
+        /// Seeded bug: tenants get a joint rate before they have all found their own limits.
+        JointRateStartsTooEarly = "joint-rate-starts-too-early",
+        /// Seeded bug: a joint rate also holds a backlog that begins later.
+        JointRateHoldsNewBacklog = "joint-rate-holds-new-backlog",
+        /// Seeded bug: a joint rate goes on although the tenants achieve less than with their own limits.
+        JointRateIgnoresLoss = "joint-rate-ignores-loss",
+        /// Seeded bug: a joint rate holds one of many tenants to the others' rate, although it was twice as fast.
+        JointRateIgnoresSmallLead = "joint-rate-ignores-small-lead",
+        /// Seeded bug: a tenant keeps a limit on its concurrency for seconds, although most of its requests get 429.
+        SlowStartFloodsRateLimit = "slow-start-floods-rate-limit",
+        /// Seeded bug: a joint rate goes on although one tenant gets none of the 429s.
+        JointRateHoldsUnrejectedTenant = "joint-rate-holds-unrejected-tenant",
+        /// Seeded bug: tenants with long jobs get a joint rate while one of them is still speeding up.
+        JointRateHoldsLongJobs = "joint-rate-holds-long-jobs",
+        /// Seeded bug: a joint rate must deliver as much as a tenant that has starved the others.
+        DominantTenantEndsJointRate = "dominant-tenant-ends-joint-rate",
+        /// Seeded bug: tenants keep returning to their own limits although a joint rate achieves much more.
+        GainfulJointRateEnds = "gainful-joint-rate-ends",
+        /// Seeded bug: a rate that is slightly too high for a limit without a burst falls to what that accepts.
+        StrictLimitHalvesRate = "strict-limit-halves-rate",
+        /// Seeded bug: the rejections of one key make the others of its path wait for places.
+        FailingKeyFillsPool = "failing-key-fills-pool",
         /// Seeded bug: a tenant's unthrottled deliveries send its retries to the back of a shared throttle's line.
         HealthyTasksTakeTurnsOfRetries = "healthy-tasks-take-turns-of-retries",
         /// Seeded bug: a shared rate does not grow while its turns go to 429s that tenants' own limits explain.
         ExplainedRejectionsStallGrowth = "explained-rejections-stall-growth",
-        /// Seeded bug: tenants keep their own rates although a cap on their total has ended the rejections.
+        /// Seeded bug: tenants keep their own rates under a joint rate.
         UnluckyTenantsStaySlow = "unlucky-tenants-stay-slow",
         /// Seeded bug: tenants that may send only one request a second get no throttles of their own.
         SlowTenantsHoldAll = "slow-tenants-hold-all",

@@ -973,7 +973,7 @@ fn tenants_with_less_than_one_request_a_second_do_not_starve_each_other() {
 }
 
 #[test]
-fn cap_on_busy_tenants_does_not_hold_a_later_backlog() {
+fn joint_rate_does_not_hold_a_later_backlog() {
     check_seeds(2, own_limits::check_later_backlog);
 }
 
@@ -1009,5 +1009,44 @@ fn shared_limit_does_not_hold_a_tenant_with_a_higher_one() {
 
 #[test]
 fn tenants_do_not_collide_at_a_strict_limit() {
-    check_seeds(1, shared_limits::check_strict_limit);
+    check_seeds(2, shared_limits::check_strict_limit);
+}
+
+#[test]
+fn single_backlog_uses_most_of_a_limit_without_a_burst() {
+    check_seeds(2, shared_limits::check_single_backlog_at_strict_limit);
+}
+
+#[test]
+fn joint_rate_ends_if_the_limits_are_separate() {
+    check_seeds(2, own_limits::check_few_unequal_limits);
+}
+
+#[test]
+fn joint_rate_leaves_faster_tenants_their_lead() {
+    check_seeds(2, own_limits::check_small_leads);
+}
+
+#[test]
+fn rate_limit_of_a_cold_receiver_is_not_flooded() {
+    check_seeds(2, shared_limits::check_cold_receiver);
+}
+
+#[test]
+fn gain_of_the_others_does_not_hide_that_a_tenant_is_held() {
+    check_seeds(2, own_limits::check_lead_beside_strict_limits);
+}
+
+#[test]
+fn long_jobs_get_no_joint_rate() {
+    check_seeds(1, own_limits::check_unequal_limits_with_long_jobs);
+}
+
+/// In this seed, the slow 429s of one key look like those of a full pool.
+#[test]
+fn failing_key_does_not_make_its_path_wait_for_places() {
+    assert_eq!(
+        neighbours::check_other_scopes(&mut Case::new(434, false)),
+        Ok(())
+    );
 }

@@ -59,6 +59,77 @@ pub fn check_unequal_limits(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// A few tenants try a joint rate, at which the fastest gets far less than its limit.
+pub fn check_few_unequal_limits(case: &mut Case) -> Verdict {
+    let high = case.pick(&[30, 50]);
+    let mut streams = vec![backlog(0, high)];
+    streams.extend((1..=case.pick(&[1, 3, 6])).map(|key| backlog(key, 5)));
+    let tasks = run(case, streams);
+
+    let used = percent_used(&tasks[..1], high);
+    require!(used >= 90, "the faster tenant used {used} % of its limit");
+    Ok(())
+}
+
+/// Many tenants try a joint rate, and their total would hardly show that it holds back a few faster ones.
+pub fn check_small_leads(case: &mut Case) -> Verdict {
+    let leaders = case.pick(&[1, 3]);
+    let limit_of = |key| if key < leaders { 5 } else { 2 };
+    let streams = (0..case.pick(&[30, 40])).map(|key| backlog(key, limit_of(key)));
+    let tasks = run(case, streams.collect());
+
+    let used = percent_used(&tasks[..leaders as usize], leaders * 5);
+    require!(
+        used >= 65,
+        "the faster tenants used {used} % of their limits"
+    );
+    Ok(())
+}
+
+/// The others' limits have no burst, so a joint rate gains them as much as it costs the fastest tenant.
+pub fn check_lead_beside_strict_limits(case: &mut Case) -> Verdict {
+    let mut streams = vec![backlog(0, 20)];
+    streams.extend((1..=case.pick(&[6, 7])).map(|key| Stream {
+        capacity: Some(Capacity::SmallBucket {
+            per_second: 8,
+            burst: 0,
+            status: 429,
+        }),
+        ..backlog(key, 8)
+    }));
+    let tasks = run(case, streams);
+
+    let used = percent_used(&tasks[..1], 20);
+    require!(used >= 68, "the faster tenant used {used} % of its limit");
+    Ok(())
+}
+
+/// Tenants with long jobs take minutes to reach their separate limits.
+pub fn check_unequal_limits_with_long_jobs(case: &mut Case) -> Verdict {
+    const MINUTES: u64 = 4;
+    let latency = case.pick(&[4_500, 5_000]);
+    let streams = (0..).zip([10, 3, 3, 3, 3]).map(|(key, per_second)| Stream {
+        batch: per_second * MINUTES * SECONDS,
+        latency: Latency::Between {
+            shortest: latency * 85 / 100,
+            longest: latency * 115 / 100,
+        },
+        ..backlog(key, per_second)
+    });
+
+    let nodes = case.pick(&[1, 3]);
+    let tasks = case.run(&Workload {
+        nodes,
+        streams: streams.collect(),
+        endpoint: Some(KeyPolicy::RatePerSecond(1_000)),
+        duration: MINUTES * MINUTE,
+    });
+
+    let used = percent_used(&tasks[..1], 10) / MINUTES;
+    require!(used >= 62, "the faster tenant used {used} % of its limit");
+    Ok(())
+}
+
 pub fn check_low_limits(case: &mut Case) -> Verdict {
     let tenants = case.pick(&[40, 60]);
     let tasks = run(
@@ -136,7 +207,7 @@ pub fn check_turns_of_a_light_tenant(case: &mut Case) -> Verdict {
         ..Stream::healthy(SECOND + 1..SECONDS * SECOND)
     });
 
-    // Until the total is capped, its tasks may also wait for retries.
+    // Until the tenants have a joint rate, its tasks may also wait for retries.
     let tasks = run(case, streams).pop().unwrap();
     let late = median_lateness(&tasks[tasks.len() / 2..]);
     require!(late <= 200, "half of the tasks were {late} ms late");
@@ -323,7 +394,7 @@ pub fn check_stray_rejections(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// A faster tenant's backlog begins when the total of the others, whose limits are equal, has been capped.
+/// A faster tenant's backlog begins when the others, whose limits are equal, have a joint rate.
 pub fn check_later_backlog(case: &mut Case) -> Verdict {
     let start = 30 * SECOND + case.below(5 * SECOND);
     let per_second = case.pick(&[30, 50]);

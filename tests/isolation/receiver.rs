@@ -334,6 +334,10 @@ impl Receiver {
             }
             Latency::Degrading { from, longest } if now >= from => longest,
             Latency::Degrading { .. } => 50,
+            Latency::Cold { until, longest } if now < until => {
+                longest - of_request.below(longest / 2)
+            }
+            Latency::Cold { .. } => 30,
         };
 
         let fault = self.stream.fault.as_ref().filter(|fault| {

@@ -70,7 +70,7 @@ fn settled_rate(tenants: &[Vec<TaskReport>]) -> u64 {
     successes.count() as u64 * SECOND / (END - SETTLED)
 }
 
-/// Two tenants get no cap, so they always try for more, and the receiver has no token to spare.
+/// The backlogs always try for more, so the receiver has no token to spare.
 pub fn check_light_tenant(case: &mut Case) -> Verdict {
     let mut streams = backlogs(2, case.pick(&[25, 30]), case.pick(&[5, 10]));
     streams.push(light_tenant(case));
@@ -157,9 +157,58 @@ pub fn check_later_tenant_with_a_high_limit(case: &mut Case) -> Verdict {
 /// The limit has no burst, so it rejects a request that closely follows another tenant's.
 pub fn check_strict_limit(case: &mut Case) -> Verdict {
     let per_second = case.pick(&[20, 30]);
-    let streams = backlogs(case.pick(&[4, 8]), per_second, 0);
+    let streams = backlogs(case.pick(&[2, 4, 8]), per_second, 0);
+    let tasks = run(case, streams);
+
+    let total = settled_rate(&tasks);
+    let percent = 100 * total / per_second;
+    require!(percent >= 70, "the tenants used {percent} % of the limit");
+
+    let lowest = tasks.chunks(1).map(settled_rate).min().unwrap();
+    let share = total / tasks.len() as u64;
+    require!(
+        lowest + 2 >= share,
+        "a tenant got {lowest} a second instead of {share}"
+    );
+    Ok(())
+}
+
+/// The receiver is slow at first, so that its 429s seem to depend on each path's concurrency.
+pub fn check_cold_receiver(case: &mut Case) -> Verdict {
+    let mut streams = backlogs(case.pick(&[4, 8]), 40, 40);
+    let longest = case.pick(&[500, 1_000]);
+    for stream in &mut streams {
+        stream.paths = stream.keys.clone();
+        stream.latency = Latency::Cold {
+            until: 6 * SECOND,
+            longest,
+        };
+    }
+
+    let tasks = case.run(&Workload {
+        nodes: 1,
+        streams,
+        endpoint: None,
+        duration: 15 * SECOND,
+    });
+
+    let requests = tasks.iter().flatten().flat_map(|task| &task.requests);
+    let rejected = requests.filter(|request| !request.succeeded).count();
+    require!(rejected <= 600, "{rejected} requests were rejected");
+    Ok(())
+}
+
+/// A single backlog meets a limit without a burst, which rejects half of a rate that is slightly too high.
+pub fn check_single_backlog_at_strict_limit(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[20, 30]);
+    let mut streams = backlogs(1, per_second, 0);
+    streams[0].capacity = Some(Capacity::SmallBucket {
+        per_second,
+        burst: 0,
+        status: case.pick(&[429, 503]),
+    });
 
     let percent = 100 * settled_rate(&run(case, streams)) / per_second;
-    require!(percent >= 45, "the tenants used {percent} % of the limit");
+    require!(percent >= 75, "it used {percent} % of the limit");
     Ok(())
 }

@@ -127,6 +127,7 @@ impl Stream {
             (Some(Failure::Hang | Failure::Ignore), _) => self.timeout,
             (_, Latency::Fixed(longest) | Latency::Uniform(longest)) => longest,
             (_, Latency::Between { longest, .. } | Latency::Exponential(longest)) => longest,
+            (_, Latency::Cold { longest, .. }) => longest,
             (_, Latency::HeavyTailed(longest) | Latency::Degrading { longest, .. }) => longest,
         }
     }
@@ -152,6 +153,11 @@ pub enum Latency {
     /// 50 ms at first, and `longest` for the requests that start at `from` or later.
     Degrading {
         from: u64,
+        longest: u64,
+    },
+    /// Up to `longest` for the requests that start before `until`, and then 30 ms.
+    Cold {
+        until: u64,
         longest: u64,
     },
 }

@@ -325,7 +325,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FlowsTakeTurnsForTenants
         | Bug::OneRequestASecondIsTooMany
         | Bug::SlowTenantsTakeLargeSteps
-        | Bug::CapHoldsNewBacklog
+        | Bug::JointRateHoldsNewBacklog
+        | Bug::JointRateIgnoresSmallLead
+        | Bug::SlowStartFloodsRateLimit
+        | Bug::JointRateHoldsLongJobs
+        | Bug::StrictLimitHalvesRate
+        | Bug::FailingKeyFillsPool
         | Bug::HealthyTasksTakeTurnsOfRetries
         | Bug::ExplainedRejectionsStallGrowth
         | Bug::UnluckyTenantsStaySlow
@@ -341,11 +346,14 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         }
         Bug::QuotaFloodedDuringTrial => &[Tests("executor::flow::controller::queue_bound")],
         Bug::TenantsLeaveShortGap => &[Tests("executor::flow::turns")],
-        Bug::CapHoldsFastTenant | Bug::CapStartsTooEarly => {
+        Bug::JointRateStartsTooEarly
+        | Bug::JointRateIgnoresLoss
+        | Bug::GainfulJointRateEnds
+        | Bug::DominantTenantEndsJointRate
+        | Bug::JointRateHoldsUnrejectedTenant => {
             &[Tests("executor::flow::controller::throttle::sharing")]
         }
         Bug::RejectedBurstGoesFirst => &[Tests("executor::flow::tests::shared_throttles")],
-        Bug::CapMissesRaisedLimit => &[Tests("executor::flow::controller::cap")],
         Bug::TrialIgnoresSlowErrors => &[Tests("executor::flow::controller::rate_trial")],
         Bug::BurstTakenForPool => &[Tests("executor::flow::controller::throttle::judgement")],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],

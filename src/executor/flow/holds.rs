@@ -147,8 +147,9 @@ impl Flows {
         let failures = scope.map_or(0, |scope| scope.controller.breaker.failures_in_a_row());
         let throttle = scope.map(|scope| &scope.controller.throttle);
         let allowance = throttle.and_then(|throttle| throttle.allowance(now));
-        let is_capped = throttle.is_some_and(|throttle| throttle.is_capped(now));
-        let is_due_to_429s = throttle.is_some_and(|throttle| throttle.is_due_to_429s(now));
+        let has_joint_rate =
+            throttle.is_some_and(|throttle| throttle.before_joint_rate(now).is_some());
+        let is_due_to_429s = throttle.is_some_and(|throttle| throttle.is_due_to_429s());
         let slots = Pool::of(key, &self.limits).size;
         let is_taking_over = scope.is_some_and(|scope| scope.controller.breaker.is_taking_over());
         let awaits_long_jobs =
@@ -183,8 +184,8 @@ impl Flows {
                 format!("{failures} deliveries in a row have failed"),
                 "Repair the receiver; the tasks continue when a probe succeeds.",
             ),
-            (GateKind::Throttle, Some(Allowance::PerSecond(rate))) if is_capped => (
-                format!("several keys or paths have had 429s and may share one limit, so for up to a minute they get {} in total", describe_rate(rate)),
+            (GateKind::Throttle, Some(Allowance::PerSecond(rate))) if has_joint_rate => (
+                format!("several keys or paths have had 429s and may share one limit, so they take turns and get {} in total", describe_rate(rate)),
                 "If they share one, stay below it with `horolog endpoint set --rate`. If each has its own, use `--key-rate`.",
             ),
             (GateKind::Throttle, Some(Allowance::PerSecond(rate))) => (

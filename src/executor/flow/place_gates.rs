@@ -174,13 +174,22 @@ impl Flows {
         &mut self,
         key: &FlowKey,
         at_start: Occupancy,
-        signal: Signal,
+        mut signal: Signal,
         now: Duration,
     ) -> bool {
         if key.limited_endpoint.is_some()
             && let Some(endpoint) = self.gates.scopes.get_mut(&key.sender())
         {
             endpoint.rejection_runs.record(signal, now);
+        }
+
+        // The rejections of one key say nothing about the places that the other keys of its path would find.
+        if signal.is_rejection()
+            && key.key.is_some()
+            && self.gates.keeps_failing(key)
+            && !bugs::on(Bug::FailingKeyFillsPool)
+        {
+            signal = Signal::Inconclusive;
         }
 
         let ids = [&key.path(), &key.origin()];

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::controller::Admission;
 use super::gates::Gate;
 use super::key::{FlowHash, GateId, GateKind};
-use super::{AttemptRef, DeliveryPermit, FlowKey, FlowState, Flows};
+use super::{AttemptRef, DeliveryPermit, Flow, FlowKey, FlowState, Flows};
 use crate::bugs::{self, Bug};
 
 /// A flow may pass a main line this many times in a row, which is enough to show that it is healthy.
@@ -195,20 +195,14 @@ impl Flows {
             // A timer wakes only the first in line, so this line is in the order of its deadlines.
             Some(*flow.awaits_handover_since.get_or_insert(now))
         } else if is_shared_throttle(gate.id, &flow.key) {
-            // The key or path that has gone longest without a turn is next, however many flows it has.
-            let earliest = if stays_first {
-                flow.rank
-            } else {
-                now.saturating_sub(IDLE_CREDIT_MAX)
-            };
-            Some(self.gates.last_shared_turn(&flow.key).max(earliest))
+            Some(self.rank_at_shared_throttle(&self.flows[&hash], gate.id, stays_first, now))
         } else {
             None
         };
 
         let line = self.waiters.entry(gate.id).or_default();
         if let Some(rank) = rank {
-            flow.rank = rank;
+            self.flows.entry(hash).and_modify(|flow| flow.rank = rank);
             let is_ahead = |other: &FlowHash| self.flows.get(other).is_some_and(|f| f.rank <= rank);
             let index = line.partition_point(is_ahead);
             line.insert(index, hash);
@@ -222,6 +216,38 @@ impl Flows {
             self.has_earlier_timer |= self.next_timer().is_none_or(|next| until < next);
             self.timers.insert((until, gate.id));
         }
+    }
+
+    /// The key or path that has gone longest without a turn is next, however many flows it has.
+    fn rank_at_shared_throttle(
+        &self,
+        flow: &Flow,
+        gate: GateId,
+        stays_first: bool,
+        now: Duration,
+    ) -> Duration {
+        let weight = self.gates.weight(&flow.key);
+        if stays_first && weight > 1.0 {
+            return flow.rank;
+        }
+
+        let earliest = if stays_first {
+            flow.rank
+        } else {
+            now.saturating_sub(IDLE_CREDIT_MAX)
+        };
+        let rank = self.gates.last_shared_turn(&flow.key).max(earliest);
+
+        // With a weight of two, it waits for only half of the line.
+        if weight > 1.0
+            && let Some(line) = self.waiters.get(&gate)
+            && let Some(last_ahead) =
+                line.get(((line.len() as f64 / weight) as usize).saturating_sub(1))
+            && let Some(last_ahead) = self.flows.get(last_ahead)
+        {
+            return rank.min(last_ahead.rank);
+        }
+        rank
     }
 
     /// Wakes every gate that the end of one of this flow's deliveries may have opened.

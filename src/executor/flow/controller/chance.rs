@@ -1,5 +1,5 @@
 //! Estimates the share of requests that a receiver rejects by chance, whatever its load.
-//! `pace.rs` describes the rounds and lulls that this learns from.
+//! `pace/` describes the rounds and lulls that this learns from.
 
 use std::time::Duration;
 

@@ -83,6 +83,8 @@ pub(super) struct Evidence {
     unavailable: Recent,
     is_past_tolerance: bool,
     pub last_seen: Duration,
+    /// Whether the latest sign was a 429.
+    pub is_rate_limited: bool,
     /// That of this scope, as a member of a wider one.
     pub recovery: Recovery,
 }
@@ -100,6 +102,7 @@ impl Evidence {
             self.renew_tolerance();
         }
         self.last_seen = now;
+        self.is_rate_limited = seen.signal == Signal::RateLimited;
         self.members.insert(seen.member);
         self.recovery = Recovery::default();
 

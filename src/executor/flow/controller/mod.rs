@@ -7,7 +7,6 @@
 //! narrowest scope that explains the failures.
 
 mod breaker;
-mod cap;
 mod ceiling;
 mod chance;
 mod coverage;

@@ -19,6 +19,8 @@ const TRIAL_ROUNDS: u32 = 4;
 const TRIAL_TIME_MIN: Duration = Duration::from_secs(3);
 /// After this many 429s in a row for requests that were alone in flight, no lower size could help.
 const LONE_REJECTIONS_MAX: u32 = 3;
+/// The same holds for a pool's bound once the 429s have outnumbered the successes by this many more than its size.
+const REJECTION_EXCESS_MAX: u32 = 20;
 /// After a cut, the size stays for this many round trips.
 const HOLD_ROUNDS: u32 = 8;
 /// If growth has raised the latency by less than this factor, the receiver has a rate limit or hardly any
@@ -69,6 +71,8 @@ pub(super) struct QueueBound {
     last_first_attempt: Duration,
     /// The 429s since the last success of requests that have met no other.
     lone_rejections: u32,
+    /// By how many the 429s of the deliveries since the last cut have lately outnumbered the successes.
+    rejection_excess: u32,
 }
 
 impl QueueBound {
@@ -143,6 +147,8 @@ impl QueueBound {
             return;
         }
 
+        self.count_rejection_excess(seen);
+
         // A rejection frees its slot at once, long before a place in the queue becomes free.
         if seen.signal.is_overload() {
             self.paused_until = seen.now + self.round_trip / self.size;
@@ -180,6 +186,19 @@ impl QueueBound {
 
         self.is_useless |=
             self.lone_rejections >= LONE_REJECTIONS_MAX && !bugs::on(Bug::QuotaFloodedDuringTrial);
+    }
+
+    /// A rate limit looks like a pool while its receiver is slow, and is flooded once that is quick again.
+    fn count_rejection_excess(&mut self, seen: &Observation) {
+        if seen.signal == Signal::Success {
+            self.rejection_excess = self.rejection_excess.saturating_sub(1);
+        } else if seen.signal == Signal::RateLimited {
+            self.rejection_excess += 1;
+        }
+
+        self.is_useless |= self.is_for_pool()
+            && self.rejection_excess > REJECTION_EXCESS_MAX + self.size
+            && !bugs::on(Bug::SlowStartFloodsRateLimit);
     }
 
     /// Leaves places free, because another path has needed one. The limits of all nodes can
@@ -321,6 +340,25 @@ mod tests {
             at,
             rejected_at: at,
         }
+    }
+
+    #[test]
+    fn bound_for_a_pool_ends_when_429s_outnumber_successes_by_20_more_than_its_size() {
+        let mut bound = QueueBound::for_pool(
+            10,
+            with_in_flight(10),
+            Duration::from_secs(1),
+            Duration::ZERO,
+        );
+        let mut is_useless_after = |signal, count| {
+            (0..count).for_each(|_| bound.on_end(&result(signal, 0, 0), with_in_flight(5)));
+            bound.is_useless
+        };
+
+        assert!(!is_useless_after(Signal::RateLimited, 29));
+        assert!(!is_useless_after(Signal::Success, 1));
+        assert!(!is_useless_after(Signal::RateLimited, 1));
+        assert!(is_useless_after(Signal::RateLimited, 1));
     }
 
     #[test]

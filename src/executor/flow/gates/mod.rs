@@ -274,6 +274,12 @@ impl Gates {
         scope.map_or(Duration::ZERO, |scope| scope.last_shared_turn)
     }
 
+    /// Returns how many turns the flow's key or path gets there for each of another's.
+    pub fn weight(&self, key: &FlowKey) -> f64 {
+        let scope = self.scopes.get(&key.scopes()[0]);
+        scope.map_or(1.0, |scope| scope.controller.throttle.weight())
+    }
+
     /// Takes note that a flow has to wait at `gate`.
     pub fn on_wait(&mut self, gate: GateId, now: Duration) {
         if gate.kind == GateKind::Throttle

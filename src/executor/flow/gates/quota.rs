@@ -15,6 +15,12 @@ const FAILURES_MIN: u32 = 8;
 const OTHERS_RATE_MIN: u32 = 10;
 
 impl Gates {
+    /// Returns whether the narrowest scope has had so many failures in a row that a shared limit hardly explains them.
+    pub fn keeps_failing(&self, key: &FlowKey) -> bool {
+        let narrowest = self.scopes.get(&key.scopes()[0]);
+        narrowest.is_some_and(|scope| scope.controller.breaker.failures_in_a_row() >= FAILURES_MIN)
+    }
+
     /// Returns whether a 429 shows that only the narrowest scope has no quota left. This comes before its controller
     /// has seen that result.
     pub fn is_out_of_quota(&self, key: &FlowKey, now: Duration) -> bool {

@@ -252,12 +252,16 @@ impl Gates {
             narrowest.last_shared_turn = now;
         }
 
+        let mut has_joint_rate = false;
         if is_throttled {
             self.make_room(key, now);
-            self.watch_sharing(key, seen);
+            has_joint_rate = self.watch_sharing(key, seen);
         }
 
-        if is_throttled && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0]) {
+        if is_throttled
+            && !has_joint_rate
+            && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0])
+        {
             let controller = &mut narrowest.controller;
             let last_success = controller.last_success.map(|success| success.ended);
             let throttle = &mut controller.throttle;
@@ -280,26 +284,42 @@ impl Gates {
         }
     }
 
-    /// Tells the wider scopes, apart from the origin, how fast a throttled key or path is going.
-    fn watch_sharing(&mut self, key: &FlowKey, seen: &Observation) {
-        let Some(narrowest) = self.scopes.get(&key.scopes()[0]) else {
-            return;
+    /// Tells the wider scopes, apart from the origin, how fast a throttled key or path is going. Returns whether
+    /// it takes turns at the joint rate of one of them.
+    fn watch_sharing(&mut self, key: &FlowKey, seen: &Observation) -> bool {
+        let keeps_failing = self.keeps_failing(key);
+        let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0]) else {
+            return false;
         };
-        let load = narrowest.controller.throttle.load(seen.now);
+        let load = narrowest
+            .controller
+            .throttle
+            .measure_load(keeps_failing, seen);
 
-        let mut is_cap_enough = false;
+        let mut earlier_rates = None;
         for (member, id) in key.scopes().iter().zip(&key.scopes()[1..]) {
             if *id != key.origin()
                 && let Some(scope) = self.scopes.get_mut(id)
             {
                 let throttle = &mut scope.controller.throttle;
-                is_cap_enough |= throttle.watch_sharing(member.0, load, seen);
+                throttle.watch_sharing(member.0, load, seen);
+                earlier_rates = earlier_rates.or(throttle.before_joint_rate(seen.now));
             }
         }
 
-        if is_cap_enough && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0]) {
-            narrowest.controller.throttle.forget_own_rate();
+        // A member without any quota would waste its turns.
+        if keeps_failing {
+            earlier_rates = None;
         }
+
+        if let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0]) {
+            let throttle = &mut narrowest.controller.throttle;
+            match earlier_rates {
+                Some(rates) => throttle.suspend_own_limit(rates, seen),
+                None => throttle.resume_own_limit(seen.now),
+            }
+        }
+        earlier_rates.is_some()
     }
 }
 

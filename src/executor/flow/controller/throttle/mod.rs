@@ -1,6 +1,6 @@
 //! Recognises that a scope is overloaded, and limits its deliveries to what it can take.
 //!
-//! A receiver that turns requests away limits their rate (`pace.rs`). One that queues them until they
+//! A receiver that turns requests away limits their rate (`pace/`). One that queues them until they
 //! time out needs a limit on their number (`window.rs`), since any excess rate makes its queue grow.
 //! So does one that turns them away when its queue is full (`queue_bound.rs`).
 
@@ -12,10 +12,11 @@ mod trial_runs;
 
 pub(super) use own_limits::OwnLimit;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use self::release_schedule::ReleaseSchedule;
-use self::sharing::Sharing;
+use self::sharing::{Sharing, Suspended};
 use super::coverage::Coverage;
 use super::evidence::{Class, Evidence, MEMORY};
 use super::flood::FloodDetector;
@@ -57,6 +58,8 @@ pub(in crate::executor::flow) struct Throttle {
     /// `None` until the first sign of overload.
     evidence: Option<Box<Evidence>>,
     limit: Option<Box<Limit>>,
+    /// The limit that the scope has set aside while it takes turns at a joint rate (`sharing/`).
+    suspended: Option<Box<Suspended>>,
     /// The successes per second, for a first estimate of the rate.
     successes: Recent,
     steady_successes: Recent,
@@ -75,8 +78,10 @@ pub(in crate::executor::flow) struct Throttle {
     met_by_last_success: u32,
     /// The number of the scope's flows that have waiting attempts.
     backlogs: u32,
-    /// When that number last rose from zero.
-    backlog_since: Duration,
+    /// The latest period in which throttled deliveries have kept leaving a backlog behind.
+    backlog_period: Option<Range<Duration>>,
+    /// The successes of throttled deliveries since the last 429 for one.
+    clean_run: u32,
     /// The number of deliveries that have ended, which wraps around.
     ended: u32,
     forgotten_at: Option<Duration>,
@@ -174,20 +179,18 @@ impl Throttle {
         })
     }
 
-    fn active_pace(&self, now: Duration) -> Option<&Pace> {
-        match &self.active_limit(now)?.kind {
+    fn pace_mut(&mut self) -> Option<&mut Pace> {
+        match &mut self.limit.as_mut()?.kind {
             LimitKind::Rate(pace) => Some(pace),
             _ => None,
         }
     }
 
-    pub fn is_capped(&self, now: Duration) -> bool {
-        self.active_pace(now)
-            .is_some_and(|pace| pace.is_capped(now))
-    }
-
-    pub fn is_due_to_429s(&self, now: Duration) -> bool {
-        self.active_pace(now).is_some_and(Pace::is_due_to_429s)
+    /// Returns whether the latest sign of overload was a 429.
+    pub fn is_due_to_429s(&self) -> bool {
+        self.evidence
+            .as_ref()
+            .is_some_and(|evidence| evidence.is_rate_limited)
     }
 
     /// Returns when a delivery may start, or `None` if no limit applies to it.
@@ -197,7 +200,7 @@ impl Throttle {
         let class = self.class_of(standing, now);
         let applies = limit.covers_class[class as usize]
             && class != Class::Healthy
-            && !limit.gives_way_to(standing.own_limit, now)
+            && !limit.gives_way_to(standing.own_limit)
             && limit.coverage.includes(standing.kind);
         applies.then(|| match &limit.kind {
             LimitKind::Rate(pace) => pace.admission(now),
@@ -273,9 +276,7 @@ impl Throttle {
 
     /// Uses up one turn of a rate limit without a delivery.
     pub fn skip_turn(&mut self, now: Duration) {
-        if let Some(limit) = &mut self.limit
-            && let LimitKind::Rate(pace) = &mut limit.kind
-        {
+        if let Some(pace) = self.pace_mut() {
             pace.on_start(now);
         }
     }
@@ -288,10 +289,6 @@ impl Throttle {
     pub fn add_backlog(&mut self, now: Duration) {
         if self.active_limit(now).is_none() {
             self.limit = None;
-        }
-
-        if self.backlogs == 0 {
-            self.backlog_since = now;
         }
         self.backlogs += 1;
     }

@@ -27,16 +27,14 @@ pub(in crate::executor::flow::controller) enum OwnLimit {
 
 impl Limit {
     /// Returns whether this limit leaves a member to its own.
-    pub(super) fn gives_way_to(&self, own_limit: Option<OwnLimit>, now: Duration) -> bool {
+    pub(super) fn gives_way_to(&self, own_limit: Option<OwnLimit>) -> bool {
         let LimitKind::Rate(pace) = &self.kind else {
             return false;
         };
 
         match own_limit {
             Some(OwnLimit::Concurrency) => {
-                pace.is_due_to_429s()
-                    && !pace.is_capped(now)
-                    && !bugs::on(Bug::SharedRateHoldsSlowJobs)
+                pace.is_due_to_429s() && !bugs::on(Bug::SharedRateHoldsSlowJobs)
             }
             Some(OwnLimit::Rate) => self.is_exhausted(),
             None => false,
@@ -86,7 +84,7 @@ impl Throttle {
         if self.limit.is_none() {
             self.start_own_limit(LimitKind::Rate(Pace::new(accepted, seen)), seen);
         }
-        if let Some(LimitKind::Rate(pace)) = self.limit.as_mut().map(|limit| &mut limit.kind) {
+        if let Some(pace) = self.pace_mut() {
             pace.assign_to_member(last_success);
         }
     }
@@ -115,12 +113,6 @@ impl Throttle {
             pace.assign_to_member(seen.now);
             self.start_own_limit(LimitKind::Rate(pace), seen);
         }
-    }
-
-    /// Ends a rate limit that the member has got under a wider throttle.
-    pub fn forget_own_rate(&mut self) {
-        self.limit
-            .take_if(|limit| matches!(&limit.kind, LimitKind::Rate(pace) if pace.is_of_member()));
     }
 
     fn start_own_limit(&mut self, kind: LimitKind, seen: &Observation) {

@@ -9,10 +9,15 @@
 //! together. Otherwise each would mistake the others' load for chance, and none would yield.
 //!
 //! A receiver's 429s also hit its other clients, so its limit is approached with more care.
+//!
+//! A limit without a burst rejects every other request as soon as the rate is slightly too high, so what it
+//! accepts then is far too little. A rate that has just grown therefore *steps back* at the first rejections.
+
+mod lulls;
 
 use std::time::Duration;
 
-use super::cap::Cap;
+use self::lulls::Lulls;
 use super::chance::{Chance, Rejections, SHARP_CUT, Sample};
 use super::lowest_rate::{RATE_MIN, Successes};
 use super::pool_size::PoolDetector;
@@ -40,6 +45,9 @@ const DECREASE_MAX: f64 = 0.25;
 const UNDERSHOOT: f64 = 0.95;
 /// The growth of the rate, by the number of good rounds in a row.
 const GROWTH: [f64; 6] = [1.05, 1.05, 1.1, 1.25, 1.5, 2.0];
+/// A joint rate is cut less deeply, and then grows by these factors before the usual ones apply.
+const JOINT_UNDERSHOOT: f64 = 0.98;
+const JOINT_GROWTH: [f64; 3] = [1.01, 1.02, 1.03];
 /// Added to the rate after a cut, and for each good round in a row. Unlike a factor, this evens out the
 /// rates of the nodes.
 const GROWTH_STEP: f64 = 0.5;
@@ -62,15 +70,13 @@ const CAREFUL_ROUND_SENT: f64 = 4.0;
 const JITTER_INTERVALS: f64 = 2.0;
 const JITTER_MAX: Duration = Duration::from_millis(500);
 
-/// Each period begins with a lull.
-const LULL_PERIOD_MS: u64 = 10_000;
-/// Lulls waste part of a quota, and 429s are seldom due to chance.
-const RATE_LIMITED_LULL_PERIOD_MS: u64 = 3 * LULL_PERIOD_MS;
-const LULL_MS: u64 = 2_000;
-/// The rate in a lull, as a share of the accepted rate.
-const LULL_RATE: f64 = 0.8;
-/// A lull takes place only within this time of a rejection.
-const LULL_NEEDED_FOR: Duration = Duration::from_secs(5);
+/// After a round without a rejection, this many that each take at most this long make the rate step back.
+const STEP_BACK_REJECTIONS: f64 = 2.0;
+const STEP_BACK_LATENCY_MAX: Duration = Duration::from_millis(250);
+/// A rate above this multiple of that round's was not in use, so the round says little about the limit.
+const STEP_BACK_FACTOR_MAX: f64 = 2.2;
+/// A round counts as having used a rate of up to this multiple of its requests.
+const USED_RATE_TOLERANCE: f64 = 1.1;
 
 #[derive(Debug)]
 pub(super) struct Pace {
@@ -84,27 +90,26 @@ pub(super) struct Pace {
     last_unpaced_end: Duration,
     round_start: Duration,
     good_rounds: usize,
+    /// The rate of the previous round if that had no rejection, or else zero.
+    clean_rate: f64,
+    stepped_back_at: Duration,
     /// Whether a single node has yet to find the limit. One rejection in a round then causes no cut, since the
     /// request may have met the burst that led to this rate, or that of another path.
     is_searching: bool,
     chance: Chance,
-    lull_rate: f64,
-    is_in_lull: bool,
-    no_lull_before: Duration,
+    lulls: Lulls,
     /// Whether the latest rejection was a 429.
     is_rate_limited: bool,
     last_rejection: Duration,
     since: Duration,
     pub pool: PoolDetector,
+    /// Whether members take turns at this rate instead of using their own (`throttle/sharing/`).
+    pub is_joint: bool,
     /// Until then, the rate only spaces out the requests of members that have rates of their own.
     interleaves_until: Duration,
-    /// While there is one, it decides the rate.
-    cap: Option<Cap>,
     /// If this is the rate of one member among many (`throttle/own_limits.rs`), its successes decide how far
     /// it may fall.
     member_successes: Option<Successes>,
-    /// The wall clock minus the monotonic clock, in milliseconds.
-    clock_offset: u64,
 }
 
 impl Pace {
@@ -120,24 +125,19 @@ impl Pace {
             round_start: rejected.now,
             // The first estimate may be far too low.
             good_rounds: GROWTH.len() / 2,
+            clean_rate: 0.0,
+            stepped_back_at: Duration::ZERO,
             // In a cluster, it may have met another node, and all of them would overshoot together.
             is_searching: !rejected.has_peers && !bugs::on(Bug::StrayRejectionStallsGrowth),
-            chance: Chance::new(Duration::from_millis(LULL_PERIOD_MS), rejected.now),
-            lull_rate: RATE_MAX,
-            is_in_lull: false,
-            // At first, other nodes may still be sending at full speed.
-            no_lull_before: rejected.now + Duration::from_millis(LULL_MS),
+            chance: Chance::new(lulls::PERIOD, rejected.now),
+            lulls: Lulls::new(rejected),
             is_rate_limited: false,
             last_rejection: rejected.now,
             since: rejected.now,
             pool: PoolDetector::default(),
             member_successes: None,
+            is_joint: false,
             interleaves_until: Duration::ZERO,
-            cap: None,
-            clock_offset: rejected
-                .wall
-                .0
-                .wrapping_sub(rejected.now.as_millis() as u64),
         }
     }
 
@@ -147,6 +147,17 @@ impl Pace {
             good_rounds: 0,
             is_searching: false,
             ..Pace::new(per_second, seen)
+        }
+    }
+
+    /// Returns a rate that stays close to what has been accepted, because it is judged by its successes.
+    pub fn joint(per_second: f64, seen: &Observation) -> Pace {
+        Pace {
+            rate: per_second.max(RATE_MIN),
+            is_joint: true,
+            // Members that have got in each other's way may have stayed far below the limit.
+            good_rounds: JOINT_GROWTH.len(),
+            ..Pace::near_capacity(0, seen)
         }
     }
 
@@ -170,14 +181,20 @@ impl Pace {
         self.rate
     }
 
+    /// Begins a new round after a time in which the rate has not applied.
+    pub fn resume_at(&mut self, rate: f64, now: Duration) {
+        self.rate = rate.max(self.lowest_rate(now));
+        self.clean_rate = 0.0;
+        self.round = Sample::default();
+        self.round_start = now;
+    }
+
     pub fn raise_to(&mut self, rate: f64, now: Duration) {
         if rate > self.rate {
-            self.rate = rate;
+            self.resume_at(rate, now);
             self.limiter = RateLimiter::default();
-            self.round = Sample::default();
-            self.round_start = now;
             self.good_rounds = GROWTH.len();
-            self.lull_rate = RATE_MAX;
+            self.lulls.cancel();
         }
     }
 
@@ -185,22 +202,6 @@ impl Pace {
     /// and a shared limit without a burst would reject them however slow each member is.
     pub fn interleave_until(&mut self, until: Duration) {
         self.interleaves_until = until;
-    }
-
-    pub fn start_cap(&mut self, cap: Cap) {
-        self.cap = Some(cap);
-        self.rate = cap.rate();
-    }
-
-    pub fn end_cap(&mut self) {
-        // A member that can go faster must show that before the next cap is measured.
-        if let Some(cap) = self.cap.take() {
-            self.rate = 2.0 * cap.rate();
-        }
-    }
-
-    pub fn is_capped(&self, now: Duration) -> bool {
-        self.cap.is_some_and(|cap| cap.is_active(now))
     }
 
     pub fn is_due_to_429s(&self) -> bool {
@@ -211,26 +212,24 @@ impl Pace {
         self.rate < 3.0 * RATE_MIN
     }
 
-    fn is_lull(&self, time: Duration) -> bool {
-        let period = if self.is_rate_limited && self.chance.expected_share == 1.0 {
-            RATE_LIMITED_LULL_PERIOD_MS
+    fn lull_period(&self) -> Duration {
+        if self.is_rate_limited && self.chance.expected_share == 1.0 {
+            lulls::RATE_LIMITED_PERIOD
         } else {
-            LULL_PERIOD_MS
-        };
-        time >= self.no_lull_before
-            && self.clock_offset.wrapping_add(time.as_millis() as u64) % period < LULL_MS
+            lulls::PERIOD
+        }
+    }
+
+    fn is_lull(&self, time: Duration) -> bool {
+        self.lulls.contain(time, self.lull_period())
     }
 
     fn is_slowed_for_lull(&self) -> bool {
-        self.is_in_lull && self.lull_rate < self.rate
+        self.lulls.rate_below(self.rate).is_some()
     }
 
     fn spacing(&self) -> RateSpacing {
-        RateSpacing::per_second(if self.is_slowed_for_lull() {
-            self.lull_rate
-        } else {
-            self.rate
-        })
+        RateSpacing::per_second(self.lulls.rate_below(self.rate).unwrap_or(self.rate))
     }
 
     pub fn admission(&self, now: Duration) -> Admission {
@@ -238,22 +237,17 @@ impl Pace {
     }
 
     pub fn on_start(&mut self, now: Duration) {
-        if self.is_in_lull && !self.is_lull(now) {
+        if self.lulls.is_in_progress && !self.is_lull(now) {
             self.end_lull(now);
         }
         if self.is_round_over(now) && !self.is_slowed_for_lull() {
             self.end_round(now);
         }
 
-        // A rate that is still growing may reach the limit at any moment, which is no matter of chance.
-        if self.is_lull(now) && self.lull_rate == RATE_MAX {
-            self.no_lull_before = now + Duration::from_millis(LULL_MS);
-        }
-
-        self.is_in_lull = self.is_lull(now);
+        self.lulls.on_start(self.lull_period(), now);
         self.limiter.take(self.spacing(), now);
         self.round.sent += 1.0;
-        self.chance.lulls.sent += f64::from(self.is_in_lull);
+        self.chance.lulls.sent += f64::from(self.lulls.is_in_progress);
     }
 
     fn is_round_over(&self, now: Duration) -> bool {
@@ -320,29 +314,43 @@ impl Pace {
             self.chance.lulls.sent = (self.chance.lulls.sent - in_lull).max(0.0);
         }
 
-        if (seen.signal.is_overload() || seen.is_explained)
-            && let Some(cap) = &mut self.cap
-        {
-            cap.on_rejection();
-            self.rate = cap.rate();
-        }
-
-        if seen.signal.is_overload() {
-            self.is_rate_limited = seen.signal == Signal::RateLimited;
-            self.last_rejection = seen.now;
-            self.round.rejected += 1.0;
+        // The requests from before a step back say nothing about the new rate.
+        if seen.signal.is_overload() && seen.started() >= self.stepped_back_at {
             self.chance.lulls.rejected += in_lull;
-            if self.is_at_rate_limit(seen.now) {
-                let longest = JITTER_MAX.min(Duration::from_secs_f64(JITTER_INTERVALS / self.rate));
-                self.limiter
-                    .postpone(longest * random_below(100) as u32 / 100);
-            }
-
-            let expected = self.round.sent * self.chance.expected_share;
-            if expected - 2.0 * self.round.accepted() >= EARLY_REJECTIONS {
-                self.end_round(seen.now);
-            }
+            self.on_rejection(seen);
         }
+    }
+
+    fn on_rejection(&mut self, seen: &Observation) {
+        let now = seen.now;
+        self.is_rate_limited = seen.signal == Signal::RateLimited;
+        self.last_rejection = now;
+        self.round.rejected += 1.0;
+
+        if self.is_at_rate_limit(now) {
+            let longest = JITTER_MAX.min(Duration::from_secs_f64(JITTER_INTERVALS / self.rate));
+            self.limiter
+                .postpone(longest * random_below(100) as u32 / 100);
+        }
+
+        let expected = self.round.sent * self.chance.expected_share;
+        if expected - 2.0 * self.round.accepted() >= EARLY_REJECTIONS {
+            self.end_round(now);
+        } else if self.has_just_outgrown_limit(seen) {
+            let lowest_rate = self.undershoot() * self.clean_rate.min(self.rate);
+            self.end_round(now);
+            self.rate = self.rate.max(lowest_rate);
+            self.stepped_back_at = now;
+        }
+    }
+
+    fn has_just_outgrown_limit(&self, rejected: &Observation) -> bool {
+        // Where rejections are slow, the previous round may only have seemed to have none.
+        self.round.rejected >= STEP_BACK_REJECTIONS
+            && rejected.took <= STEP_BACK_LATENCY_MAX
+            && self.rate <= STEP_BACK_FACTOR_MAX * self.clean_rate
+            && self.chance.expected_share == 1.0
+            && !bugs::on(Bug::StrictLimitHalvesRate)
     }
 
     fn end_round(&mut self, now: Duration) {
@@ -352,6 +360,13 @@ impl Pace {
             .as_secs_f64()
             .max(0.001);
         self.round_start = now;
+
+        self.clean_rate = if round.rejected == 0.0 {
+            self.rate
+                .min(USED_RATE_TOLERANCE * (round.sent + 1.0) / elapsed)
+        } else {
+            0.0
+        };
 
         // A burst of other deliveries has crowded these out, which says nothing about their rate.
         let is_crowded = std::mem::take(&mut self.unpaced_rejected) > round.sent + EARLY_REJECTIONS;
@@ -379,19 +394,14 @@ impl Pace {
             self.rate = self.rate.min(highest);
         }
         self.rate = self.rate.clamp(self.lowest_rate(now), RATE_MAX);
-        if let Some(cap) = &mut self.cap {
-            cap.end_round();
-            self.rate = cap.rate();
-        }
-        if !self.is_capped(now) {
-            self.end_cap();
-        }
 
-        self.lull_rate = if round.rejected > 0.0 || now < self.last_rejection + LULL_NEEDED_FOR {
-            RATE_MIN.max(LULL_RATE * round.accepted() / elapsed)
+        // A lull would look like a loss. If the 429s are due to chance, a joint rate ends anyway.
+        let was_rejected = round.rejected > 0.0 || now < self.last_rejection + lulls::NEEDED_FOR;
+        if was_rejected && !self.is_joint {
+            self.lulls.plan_below(round.accepted() / elapsed);
         } else {
-            RATE_MAX
-        };
+            self.lulls.cancel();
+        }
     }
 
     fn slow_down(&mut self, round: Sample) {
@@ -399,13 +409,23 @@ impl Pace {
         let margin = if self.chance.expected_share < 0.9 {
             GROWTH[0]
         } else {
-            UNDERSHOOT
+            self.undershoot()
         };
         self.good_rounds = 0;
         self.is_searching = false;
         self.rate *=
             (round.accepted_share() / self.chance.expected_share).max(DECREASE_MAX) * margin;
-        self.add_steps(1);
+        if !self.is_joint {
+            self.add_steps(1);
+        }
+    }
+
+    fn undershoot(&self) -> f64 {
+        if self.is_joint {
+            JOINT_UNDERSHOOT
+        } else {
+            UNDERSHOOT
+        }
     }
 
     fn add_steps(&mut self, steps: usize) {
@@ -431,8 +451,16 @@ impl Pace {
         } else {
             1
         };
-        self.rate *= GROWTH[self.good_rounds.min(GROWTH.len() - 1)];
-        self.add_steps(self.good_rounds);
+
+        let slow_growth: &[f64] = if self.is_joint { &JOINT_GROWTH } else { &[] };
+        if let Some(growth) = slow_growth.get(self.good_rounds - 1) {
+            self.rate *= growth;
+            return;
+        }
+
+        let rounds = self.good_rounds - slow_growth.len();
+        self.rate *= GROWTH[rounds.min(GROWTH.len() - 1)];
+        self.add_steps(rounds);
     }
 
     fn end_lull(&mut self, now: Duration) {
@@ -445,77 +473,4 @@ impl Pace {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::executor::flow::controller::Standing;
-    use crate::executor::flow::key::AttemptKind;
-    use crate::model::Time;
-
-    fn rejection(ms: u64) -> Observation {
-        Observation {
-            has_neighbours: false,
-            has_peers: false,
-            waiting: 0,
-            is_explained: false,
-            member: ms,
-            standing: Standing::of_task(AttemptKind::First),
-            signal: Signal::RateLimited,
-            took: Duration::ZERO,
-            now: Duration::from_millis(ms),
-            wall: Time(ms),
-        }
-    }
-
-    #[test]
-    fn rate_adapts_while_other_deliveries_keep_being_rejected() {
-        let mut pace = Pace::new(1, &rejection(0));
-
-        for seen in (0..30_000).step_by(10).map(rejection) {
-            pace.on_unpaced_end(&seen);
-            if pace.admission(seen.now) == Admission::Now {
-                pace.on_start(seen.now);
-            }
-        }
-        assert!(pace.rate() > 50.0, "{pace:?}");
-    }
-
-    #[test]
-    fn single_node_ignores_one_rejection_a_round_until_its_first_cut() {
-        let is_cut_by = |has_peers, rounds: &[u32]| {
-            let mut pace = Pace::new(
-                10,
-                &Observation {
-                    has_peers,
-                    ..rejection(0)
-                },
-            );
-
-            let cuts = rounds.iter().zip(1..).map(|(rejections, second)| {
-                let rate = pace.rate();
-                pace.round.sent = rate.round();
-                pace.round.rejected = f64::from(*rejections);
-                pace.end_round(Duration::from_secs(second));
-                pace.rate() < rate
-            });
-            Vec::from_iter(cuts)
-        };
-
-        assert_eq!(is_cut_by(false, &[1, 1, 2, 1]), [false, false, true, true]);
-        assert_eq!(is_cut_by(true, &[1]), [true]);
-    }
-
-    #[test]
-    fn interleaving_keeps_the_rate_within_15_percent_and_two_a_second_of_its_use() {
-        let rate_after_round = |until_millis| {
-            let mut pace = Pace::new(150, &rejection(0));
-            pace.interleave_until(Duration::from_millis(until_millis));
-
-            pace.round.sent = 100.0;
-            pace.end_round(ROUND_TIME);
-            pace.rate().round()
-        };
-
-        assert_eq!(rate_after_round(1_001), 117.0);
-        assert!(rate_after_round(1_000) > 150.0);
-    }
-}
+mod tests;
