@@ -1,7 +1,7 @@
 //! Decides when to try a lower load, although the errors may just as well come from broken backends.
 //!
 //! The tasks of a backlog are late anyway, so it can afford the trial of a much lower rate (`rate_trial.rs`).
-//! Other tasks get the gentler trial of a lower concurrency (`queue_bound.rs`), and only once most of them
+//! Other tasks get the gentler trial of a lower concurrency (`queue_bound/`), and only once most of them
 //! fail and some are about to die.
 
 use std::time::Duration;

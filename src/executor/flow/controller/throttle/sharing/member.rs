@@ -134,3 +134,39 @@ impl Throttle {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::executor::flow::controller::full_queue::tests::result;
+    use crate::executor::flow::controller::pace::Pace;
+
+    /// Returns the rate to which a member returns that had 20 a second, and has since had 60 successes.
+    fn resumed_rate(last_result_millis: u64, now_millis: u64) -> Option<f64> {
+        let pace = Pace::new(20, &result(Signal::RateLimited, 0, 0));
+        let suspended = Suspended {
+            limit: Limit::for_all_tasks(LimitKind::Rate(pace), Duration::ZERO),
+            weight: 1.0,
+            since: Duration::ZERO,
+            successes: 60,
+            last_result: Duration::from_millis(last_result_millis),
+        };
+
+        match suspended.resume(Duration::from_millis(now_millis))?.kind {
+            LimitKind::Rate(pace) => Some(pace.rate()),
+            kind => panic!("the rate has become {kind:?}"),
+        }
+    }
+
+    #[test]
+    fn member_keeps_its_share_of_a_joint_rate_that_has_lasted_ten_seconds() {
+        assert_eq!(resumed_rate(9_000, 9_999), Some(20.0));
+        assert_eq!(resumed_rate(9_000, 10_000), Some(6.0));
+    }
+
+    #[test]
+    fn suspended_limit_is_forgotten_after_15_seconds_without_a_result() {
+        assert!(resumed_rate(5_001, 20_000).is_some());
+        assert!(resumed_rate(5_000, 20_000).is_none());
+    }
+}
