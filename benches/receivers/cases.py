@@ -162,6 +162,7 @@ def backlogs_and_orders(count: int, are_tenants: bool) -> list[Stream]:
 
 
 PER_TENANT: dict[str, object] = {"per_key": {"label": "tenant", "concurrency": 10}}
+ORDERED: dict[str, object] = {"per_key": {"label": "tenant", "ordered": True}}
 
 #: In these, several paths or tenants want more than the receiver allows.
 SHARING = [
@@ -181,6 +182,7 @@ SHARING = [
         Behaviour(rate=40, burst=1),
         PER_TENANT,
     ),
+    Case("shared-rate-ordered", backlogs_and_orders(8, are_tenants=True), Behaviour(rate=40, burst=10), ORDERED),
     Case("own-limits-paths", [limited_backlog(20, path) for path in ("/mails", "/texts", "/letters")]),
     Case(
         "own-limits-tenants",

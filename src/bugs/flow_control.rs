@@ -393,6 +393,12 @@ macro_rules! with_flow_control_bugs {
         JointRateIgnoresSmallLead = "joint-rate-ignores-small-lead",
         /// Seeded bug: a tenant keeps a limit on its concurrency for seconds, although most of its requests get 429.
         SlowStartFloodsRateLimit = "slow-start-floods-rate-limit",
+        /// Seeded bug: ordered keys with backlogs get no rates, so those that are running take all of a shared limit.
+        OrderedKeysRunUnthrottled = "ordered-keys-run-unthrottled",
+        /// Seeded bug: an ordered key that is late gets a rate after a stray 429, and falls further behind.
+        StrayRejectionThrottlesOrderedKey = "stray-rejection-throttles-ordered-key",
+        /// Seeded bug: the rate of an ordered key falls because it goes unused while the key waits for a retry.
+        BackoffCountsAsUnusedRate = "backoff-counts-as-unused-rate",
         /// Seeded bug: a joint rate goes on although one tenant gets none of the 429s.
         JointRateHoldsUnrejectedTenant = "joint-rate-holds-unrejected-tenant",
         /// Seeded bug: tenants with long jobs get a joint rate while one of them is still speeding up.

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use horolog::rng::SplitMix64;
 
 use crate::cluster::{self, TaskReport};
-use crate::workload::{SECOND, Workload};
+use crate::workload::{KeyPolicy, SECOND, Stream, Workload};
 
 /// `Err` describes the rule that was broken.
 pub type Verdict = Result<(), String>;
@@ -53,6 +53,22 @@ impl Case {
 
     pub fn run(&mut self, workload: &Workload) -> Vec<Vec<TaskReport>> {
         self.run_with_failovers(workload, &[])
+    }
+
+    /// Runs the streams of an endpoint on one node or on three.
+    pub fn run_tenants(
+        &mut self,
+        streams: Vec<Stream>,
+        policy: KeyPolicy,
+        duration: u64,
+    ) -> Vec<Vec<TaskReport>> {
+        let nodes = self.pick(&[1, 3]);
+        self.run(&Workload {
+            nodes,
+            streams,
+            endpoint: Some(policy),
+            duration,
+        })
     }
 
     pub fn run_with_failovers(

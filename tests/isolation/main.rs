@@ -21,6 +21,7 @@ mod listen_queue;
 mod long_jobs;
 mod miscounted_places;
 mod neighbours;
+mod ordered_keys;
 mod own_limits;
 mod protection;
 mod quick_pool;
@@ -1049,4 +1050,19 @@ fn failing_key_does_not_make_its_path_wait_for_places() {
         neighbours::check_other_scopes(&mut Case::new(434, false)),
         Ok(())
     );
+}
+
+#[test]
+fn ordered_backlogs_share_a_rate_limit_with_a_light_key() {
+    check_seeds(2, ordered_keys::check_shared_limit);
+}
+
+#[test]
+fn ordered_backlogs_follow_their_own_rate_limits() {
+    check_seeds(2, ordered_keys::check_own_limits);
+}
+
+#[test]
+fn stray_429s_do_not_throttle_ordered_backlogs() {
+    check_seeds(2, ordered_keys::check_stray_rejections);
 }

@@ -28,13 +28,11 @@ fn backlog(key: u64, per_second: u64) -> Stream {
 }
 
 fn run(case: &mut Case, streams: Vec<Stream>) -> Vec<Vec<TaskReport>> {
-    let nodes = case.pick(&[1, 3]);
-    case.run(&Workload {
-        nodes,
+    case.run_tenants(
         streams,
-        endpoint: Some(KeyPolicy::RatePerSecond(1_000)),
-        duration: (1 + SECONDS) * SECOND,
-    })
+        KeyPolicy::RatePerSecond(1_000),
+        (1 + SECONDS) * SECOND,
+    )
 }
 
 /// Returns which percentage of a rate the tasks have used.

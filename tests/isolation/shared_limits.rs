@@ -8,7 +8,7 @@ const END: u64 = 150 * SECOND;
 /// By this time, the throttles have found their rates.
 const SETTLED: u64 = 75 * SECOND;
 
-fn bucket(per_second: u64, burst: u64) -> Option<Capacity> {
+pub fn bucket(per_second: u64, burst: u64) -> Option<Capacity> {
     Some(Capacity::SmallBucket {
         per_second,
         burst,
@@ -17,7 +17,7 @@ fn bucket(per_second: u64, burst: u64) -> Option<Capacity> {
 }
 
 /// Returns a batch for a tenant that has the same limit as the first stream.
-fn batch(key: u64, tasks: u64, start: u64) -> Stream {
+pub fn batch(key: u64, tasks: u64, start: u64) -> Stream {
     Stream {
         keys: key..key + 1,
         batch: tasks,
@@ -48,17 +48,11 @@ fn light_tenant(case: &mut Case) -> Stream {
 }
 
 fn run(case: &mut Case, streams: Vec<Stream>) -> Vec<Vec<TaskReport>> {
-    let nodes = case.pick(&[1, 3]);
-    case.run(&Workload {
-        nodes,
-        streams,
-        endpoint: Some(KeyPolicy::RatePerSecond(1_000)),
-        duration: END,
-    })
+    case.run_tenants(streams, KeyPolicy::RatePerSecond(1_000), END)
 }
 
 /// Returns which percentage of the tasks was over `limit` late.
-fn percent_late(tasks: &[TaskReport], limit: u64) -> usize {
+pub fn percent_late(tasks: &[TaskReport], limit: u64) -> usize {
     let late = tasks.iter().filter(|task| task.lateness() > limit);
     100 * late.count() / tasks.len()
 }

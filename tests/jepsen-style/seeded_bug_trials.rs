@@ -328,6 +328,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::JointRateHoldsNewBacklog
         | Bug::JointRateIgnoresSmallLead
         | Bug::SlowStartFloodsRateLimit
+        | Bug::OrderedKeysRunUnthrottled
+        | Bug::StrayRejectionThrottlesOrderedKey
+        | Bug::BackoffCountsAsUnusedRate
         | Bug::JointRateHoldsLongJobs
         | Bug::StrictLimitHalvesRate
         | Bug::FailingKeyFillsPool

@@ -248,6 +248,12 @@ impl FlowKey {
         self.kind
     }
 
+    /// Returns whether the flow's tasks run one at a time, so that at most one of them is on this node.
+    pub(super) fn is_ordered(&self) -> bool {
+        let per_key = self.policy().and_then(|policy| policy.per_key.as_ref());
+        self.key.is_some() && per_key.is_some_and(|limits| limits.ordered)
+    }
+
     pub fn policy(&self) -> Option<&Endpoint> {
         self.endpoint.as_ref().map(|endpoint| &endpoint.policy)
     }

@@ -32,6 +32,7 @@ mod handover_gates;
 mod holds;
 mod key;
 mod listen_queue;
+mod ordered_keys;
 mod overflow;
 mod permit;
 mod place_gates;

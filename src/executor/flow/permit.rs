@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use super::controller::Admission;
+use super::controller::{Admission, BACKLOG_MIN};
 use super::gates::{Circumstances, DYNAMIC_THRESHOLD, Gate, GatePass};
 use super::handover::Grant;
 use super::key::GateKind;
+use super::ordered_keys::suggests_backlog;
 use super::slots::HEADROOM_DIVISOR;
 use super::trials::Occupancy;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
@@ -17,6 +18,8 @@ pub struct DeliveryPermit {
     pass: GatePass,
     /// The task that is delivered.
     seq: u64,
+    /// When the attempt was due.
+    due: Time,
     bytes: usize,
     /// What it counts against its origin's share of the bytes.
     large_bytes: usize,
@@ -140,13 +143,18 @@ impl Flows {
         }
 
         let signal = feedback.signal();
+        let lateness = || now.0.since(permit.due).std().saturating_sub(feedback.took);
+        let waiting = if key.is_ordered() && suggests_backlog(lateness()) {
+            BACKLOG_MIN
+        } else if signal.is_rejection() || permit.pass.is_throttled() {
+            self.backlog_length(key)
+        } else {
+            0
+        };
+
         let circumstances = Circumstances {
             is_inconclusive: self.leave_pool(key, permit.occupancy, signal, now.1),
-            waiting: if signal.is_rejection() || permit.pass.is_throttled() {
-                self.backlog_length(key)
-            } else {
-                0
-            },
+            waiting,
         };
         self.return_grant(key, permit.grant, &feedback, now);
         self.gates.leave(
@@ -224,6 +232,7 @@ impl Flows {
             grant,
             occupancy,
             seq: reference.id.0.0,
+            due: reference.at,
             bytes: reference.bytes,
             kind: PermitKind::Local,
         }

@@ -151,6 +151,7 @@ mod tests {
                 has_peers: false,
                 waiting: 0,
                 is_explained: false,
+                is_ordered: false,
                 took: Duration::from_secs(seconds),
                 now: Duration::from_secs(10 * round + seconds),
                 wall: crate::model::Time(0),

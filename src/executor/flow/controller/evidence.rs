@@ -222,6 +222,7 @@ mod tests {
                     has_peers: false,
                     waiting: 0,
                     is_explained: false,
+                    is_ordered: false,
                     took: Duration::ZERO,
                     now: Duration::from_secs(*second),
                     wall: crate::model::Time(0),

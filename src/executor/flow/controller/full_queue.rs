@@ -259,6 +259,7 @@ pub(super) mod tests {
             has_peers: false,
             waiting: 0,
             is_explained: false,
+            is_ordered: false,
             took: Duration::from_millis(took),
             now: Duration::from_millis(now),
             wall: crate::model::Time(now),

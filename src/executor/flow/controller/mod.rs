@@ -169,10 +169,12 @@ pub(super) struct Observation {
     pub has_neighbours: bool,
     /// Whether other nodes send to the same receivers.
     pub has_peers: bool,
-    /// If the delivery was rejected or throttled, how many attempts were in the backlog of its flow.
+    /// How many attempts were in the backlog of its flow, if the delivery was rejected, throttled or ordered.
     pub waiting: usize,
     /// Whether it is a 429 that the limit of a narrower scope explains.
     pub is_explained: bool,
+    /// Whether it belongs to an ordered key, which sends nothing more until a failed task has been retried.
+    pub is_ordered: bool,
     pub took: Duration,
     pub now: Duration,
     pub wall: Time,

@@ -18,6 +18,7 @@ use super::failing_urls::FailingUrls;
 use super::handover::{Claim, Handover};
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::listen_queue::ListenQueue;
+use super::ordered_keys::OrderedRejections;
 use super::places::{Places, RejectionRuns};
 use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
@@ -74,6 +75,8 @@ pub(super) struct Scope {
     pub trials: Trials,
     /// Only an endpoint's are used.
     pub rejection_runs: RejectionRuns,
+    /// Only an endpoint's are used.
+    ordered_rejections: OrderedRejections,
     /// Only an origin has them.
     pub turns: Option<Box<Turns>>,
     /// Only a path's or a key's is used.

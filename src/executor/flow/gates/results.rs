@@ -15,7 +15,7 @@ use crate::model::{Seq, Time};
 pub(in crate::executor::flow) struct Circumstances {
     /// Whether it must count against no scope.
     pub is_inconclusive: bool,
-    /// If it is a rejection or was throttled, how many attempts are in the backlog of its flow.
+    /// How many attempts are in the backlog of its flow, if it is a rejection, was throttled or is ordered.
     pub waiting: usize,
 }
 
@@ -81,6 +81,7 @@ impl Gates {
             has_peers: self.has_peers,
             waiting: circumstances.waiting,
             is_explained: false,
+            is_ordered: key.is_ordered(),
             member: seq.0,
             standing: Standing::of_task(key.kind),
             signal,
@@ -258,7 +259,8 @@ impl Gates {
             has_joint_rate = self.watch_sharing(key, seen);
         }
 
-        if is_throttled
+        let needs_own_rate = self.watch_ordered_keys(key, seen);
+        if (is_throttled || needs_own_rate)
             && !has_joint_rate
             && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0])
         {
@@ -266,7 +268,7 @@ impl Gates {
             let last_success = controller.last_success.map(|success| success.ended);
             let throttle = &mut controller.throttle;
             if signal == Signal::RateLimited
-                && pass.is_throttled_with_others()
+                && (pass.is_throttled_with_others() || needs_own_rate)
                 && let Some(last_success) = last_success
             {
                 throttle.adopt_limit(pass.tickets[0], last_success, seen);
@@ -282,6 +284,19 @@ impl Gates {
             let throttle = &mut narrowest.controller.throttle;
             throttle.on_success_among_others(findings.others_overloaded_at, now);
         }
+    }
+
+    /// Records the result of an ordered key with a backlog, and returns whether such keys are sending too fast.
+    fn watch_ordered_keys(&mut self, key: &FlowKey, seen: &Observation) -> bool {
+        if !seen.is_ordered || !seen.has_backlog() {
+            return false;
+        }
+        let Some(endpoint) = self.scopes.get_mut(&key.sender()) else {
+            return false;
+        };
+
+        endpoint.ordered_rejections.record(seen.signal);
+        endpoint.ordered_rejections.are_frequent()
     }
 
     /// Tells the wider scopes, apart from the origin, how fast a throttled key or path is going. Returns whether

@@ -13,12 +13,14 @@
 //! A limit without a burst rejects every other request as soon as the rate is slightly too high, so what it
 //! accepts then is far too little. A rate that has just grown therefore *steps back* at the first rejections.
 
+mod adjustment;
 mod lulls;
 
 use std::time::Duration;
 
+use self::adjustment::{CAREFUL_GROWTH, GROWTH};
 use self::lulls::Lulls;
-use super::chance::{Chance, Rejections, SHARP_CUT, Sample};
+use super::chance::{Chance, Rejections, Sample};
 use super::lowest_rate::{RATE_MIN, Successes};
 use super::pool_size::PoolDetector;
 use super::{Admission, Observation};
@@ -27,8 +29,6 @@ use crate::executor::flow::rate_limiter::{RateLimiter, RateSpacing};
 use crate::executor::flow::target_feedback::Signal;
 use crate::raft::random_below;
 
-/// The highest rate, per second.
-const RATE_MAX: f64 = 1e6;
 const ROUND_TIME: Duration = Duration::from_secs(1);
 /// A round is long enough to expect this many accepted requests.
 const ROUND_ACCEPTED: f64 = 2.0;
@@ -36,29 +36,6 @@ const ROUND_ACCEPTED: f64 = 2.0;
 const SLOW_ROUND_TIME: Duration = Duration::from_secs(4);
 /// A round ends early after this many rejections more than twice the accepted requests explain.
 const EARLY_REJECTIONS: f64 = 20.0;
-/// Rejections of other deliveries that last for more rounds than this are not a burst.
-const BURST_ROUNDS_MAX: u32 = 3;
-/// One round keeps at least this share of the rate.
-const DECREASE_MAX: f64 = 0.25;
-/// A cut goes a little below the accepted rate. Otherwise the fastest node would take each of the
-/// receiver's tokens as it appears, and the others would never speed up.
-const UNDERSHOOT: f64 = 0.95;
-/// The growth of the rate, by the number of good rounds in a row.
-const GROWTH: [f64; 6] = [1.05, 1.05, 1.1, 1.25, 1.5, 2.0];
-/// A joint rate is cut less deeply, and then grows by these factors before the usual ones apply.
-const JOINT_UNDERSHOOT: f64 = 0.98;
-const JOINT_GROWTH: [f64; 3] = [1.01, 1.02, 1.03];
-/// Added to the rate after a cut, and for each good round in a row. Unlike a factor, this evens out the
-/// rates of the nodes.
-const GROWTH_STEP: f64 = 0.5;
-const GROWTH_STEPS_MAX: usize = 8;
-/// A member's step is at most this share of its rate.
-const MEMBER_STEP_SHARE_MAX: f64 = 0.2;
-/// A rate that interleaves the requests of members is at most this multiple of its use, plus this many a second.
-const INTERLEAVING_HEADROOM: f64 = 1.15;
-const INTERLEAVING_MARGIN: f64 = 2.0;
-/// For this long after a rejection, a rate grows only if it is used.
-const CAUTIOUS_FOR: Duration = Duration::from_secs(20);
 
 /// For this long, a delivery that the rate does not cover may be the reason for a 429.
 const UNPACED_MATTER_FOR: Duration = Duration::from_secs(5);
@@ -75,8 +52,6 @@ const STEP_BACK_REJECTIONS: f64 = 2.0;
 const STEP_BACK_LATENCY_MAX: Duration = Duration::from_millis(250);
 /// A rate above this multiple of that round's was not in use, so the round says little about the limit.
 const STEP_BACK_FACTOR_MAX: f64 = 2.2;
-/// A round counts as having used a rate of up to this multiple of its requests.
-const USED_RATE_TOLERANCE: f64 = 1.1;
 
 #[derive(Debug)]
 pub(super) struct Pace {
@@ -101,6 +76,9 @@ pub(super) struct Pace {
     /// Whether the latest rejection was a 429.
     is_rate_limited: bool,
     last_rejection: Duration,
+    is_of_ordered_key: bool,
+    /// Whether that key has sent nothing since its last rejection.
+    awaits_retry: bool,
     since: Duration,
     pub pool: PoolDetector,
     /// Whether members take turns at this rate instead of using their own (`throttle/sharing/`).
@@ -115,6 +93,8 @@ pub(super) struct Pace {
 impl Pace {
     pub fn new(accepted_per_second: u32, rejected: &Observation) -> Pace {
         let rate = f64::from(accepted_per_second).max(RATE_MIN);
+        let is_of_ordered_key = rejected.is_ordered && rejected.standing.is_task;
+
         Pace {
             rate,
             limiter: RateLimiter::default(),
@@ -133,6 +113,8 @@ impl Pace {
             lulls: Lulls::new(rejected),
             is_rate_limited: false,
             last_rejection: rejected.now,
+            is_of_ordered_key,
+            awaits_retry: is_of_ordered_key,
             since: rejected.now,
             pool: PoolDetector::default(),
             member_successes: None,
@@ -156,7 +138,7 @@ impl Pace {
             rate: per_second.max(RATE_MIN),
             is_joint: true,
             // Members that have got in each other's way may have stayed far below the limit.
-            good_rounds: JOINT_GROWTH.len(),
+            good_rounds: CAREFUL_GROWTH.len(),
             ..Pace::near_capacity(0, seen)
         }
     }
@@ -237,6 +219,11 @@ impl Pace {
     }
 
     pub fn on_start(&mut self, now: Duration) {
+        // An ordered key cannot use its rate during a back-off, so that time is no part of the round.
+        if std::mem::take(&mut self.awaits_retry) && !bugs::on(Bug::BackoffCountsAsUnusedRate) {
+            self.round_start += now.saturating_sub(self.last_rejection.max(self.round_start));
+        }
+
         if self.lulls.is_in_progress && !self.is_lull(now) {
             self.end_lull(now);
         }
@@ -325,6 +312,7 @@ impl Pace {
         let now = seen.now;
         self.is_rate_limited = seen.signal == Signal::RateLimited;
         self.last_rejection = now;
+        self.awaits_retry = self.is_of_ordered_key;
         self.round.rejected += 1.0;
 
         if self.is_at_rate_limit(now) {
@@ -351,116 +339,6 @@ impl Pace {
             && self.rate <= STEP_BACK_FACTOR_MAX * self.clean_rate
             && self.chance.expected_share == 1.0
             && !bugs::on(Bug::StrictLimitHalvesRate)
-    }
-
-    fn end_round(&mut self, now: Duration) {
-        let round = std::mem::take(&mut self.round);
-        let elapsed = now
-            .saturating_sub(self.round_start)
-            .as_secs_f64()
-            .max(0.001);
-        self.round_start = now;
-
-        self.clean_rate = if round.rejected == 0.0 {
-            self.rate
-                .min(USED_RATE_TOLERANCE * (round.sent + 1.0) / elapsed)
-        } else {
-            0.0
-        };
-
-        // A burst of other deliveries has crowded these out, which says nothing about their rate.
-        let is_crowded = std::mem::take(&mut self.unpaced_rejected) > round.sent + EARLY_REJECTIONS;
-        self.crowded_rounds = if is_crowded {
-            self.crowded_rounds + 1
-        } else {
-            0
-        };
-        if is_crowded && self.crowded_rounds <= BURST_ROUNDS_MAX {
-            return;
-        }
-        self.chance
-            .learn_from_round(round, self.rejections(now), now);
-
-        let twice_the_use = 2.0 * round.sent / elapsed;
-        let is_stray = self.is_searching && round.rejected <= 1.0;
-        if round.falls_short_of(self.chance.expected_share) && !is_stray {
-            self.rate = self.rate.min(twice_the_use);
-            self.slow_down(round);
-        } else if self.rate <= twice_the_use || now >= self.last_rejection + CAUTIOUS_FOR {
-            self.speed_up(round);
-        }
-        if now < self.interleaves_until && !bugs::on(Bug::TenantsCollide) {
-            let highest = INTERLEAVING_HEADROOM * round.sent / elapsed + INTERLEAVING_MARGIN;
-            self.rate = self.rate.min(highest);
-        }
-        self.rate = self.rate.clamp(self.lowest_rate(now), RATE_MAX);
-
-        // A lull would look like a loss. If the 429s are due to chance, a joint rate ends anyway.
-        let was_rejected = round.rejected > 0.0 || now < self.last_rejection + lulls::NEEDED_FOR;
-        if was_rejected && !self.is_joint {
-            self.lulls.plan_below(round.accepted() / elapsed);
-        } else {
-            self.lulls.cancel();
-        }
-    }
-
-    fn slow_down(&mut self, round: Sample) {
-        // Where chance causes many of the cuts, undershooting would wear the rate down.
-        let margin = if self.chance.expected_share < 0.9 {
-            GROWTH[0]
-        } else {
-            self.undershoot()
-        };
-        self.good_rounds = 0;
-        self.is_searching = false;
-        self.rate *=
-            (round.accepted_share() / self.chance.expected_share).max(DECREASE_MAX) * margin;
-        if !self.is_joint {
-            self.add_steps(1);
-        }
-    }
-
-    fn undershoot(&self) -> f64 {
-        if self.is_joint {
-            JOINT_UNDERSHOOT
-        } else {
-            UNDERSHOOT
-        }
-    }
-
-    fn add_steps(&mut self, steps: usize) {
-        let mut step = GROWTH_STEP;
-        if self.is_of_member() && !bugs::on(Bug::SlowTenantsTakeLargeSteps) {
-            step = step.min(MEMBER_STEP_SHARE_MAX * self.rate);
-        }
-
-        if !bugs::on(Bug::SlowNodesStaySlow) {
-            self.rate += step * steps.min(GROWTH_STEPS_MAX) as f64;
-        }
-    }
-
-    fn speed_up(&mut self, round: Sample) {
-        // A small round can be within a standard deviation although hardly anything was accepted.
-        if round.accepted_share() < SHARP_CUT * self.chance.expected_share {
-            return;
-        }
-
-        // Rounds are long where most requests are rejected anyway, so small steps would take minutes.
-        self.good_rounds += if self.chance.expected_share < 0.4 {
-            GROWTH.len()
-        } else {
-            1
-        };
-
-        let slow_growth: &[f64] = if self.is_joint { &JOINT_GROWTH } else { &[] };
-        if let Some(growth) = slow_growth.get(self.good_rounds - 1) {
-            self.rate *= growth;
-            return;
-        }
-
-        let rounds = self.good_rounds - slow_growth.len();
-        self.rate *= GROWTH[rounds.min(GROWTH.len() - 1)];
-        self.add_steps(rounds);
     }
 
     fn end_lull(&mut self, now: Duration) {

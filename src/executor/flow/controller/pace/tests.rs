@@ -9,6 +9,7 @@ fn rejection(ms: u64) -> Observation {
         has_peers: false,
         waiting: 0,
         is_explained: false,
+        is_ordered: false,
         member: ms,
         standing: Standing::of_task(AttemptKind::First),
         signal: Signal::RateLimited,

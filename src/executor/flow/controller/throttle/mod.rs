@@ -2,7 +2,7 @@
 //!
 //! A receiver that turns requests away limits their rate (`pace/`). One that queues them until they
 //! time out needs a limit on their number (`window.rs`), since any excess rate makes its queue grow.
-//! So does one that turns them away when its queue is full (`queue_bound.rs`).
+//! So does one that turns them away when its queue is full (`queue_bound/`).
 
 mod judgement;
 mod own_limits;

@@ -57,7 +57,7 @@ impl Throttle {
         self.last_overload().filter(|_| is_exhausted)
     }
 
-    /// Starts a limit at the present load, after a 429 under the throttle of a wider scope.
+    /// Starts a limit at the present load, after a 429 under the throttle of a wider scope or for an ordered key.
     pub fn adopt_limit(&mut self, ticket: Ticket, last_success: Duration, seen: &Observation) {
         if bugs::on(Bug::LowestLimitHoldsAll) {
             return;
@@ -117,6 +117,9 @@ impl Throttle {
 
     fn start_own_limit(&mut self, kind: LimitKind, seen: &Observation) {
         self.limit = Some(Limit::for_all_tasks(kind, seen.now));
+
+        // The credit would hide its 429s from the evidence that a joint rate relies on.
+        self.credit = 0;
     }
 
     /// Returns the limit that applies to such attempts, unless it has fallen too low to be of any more use.
