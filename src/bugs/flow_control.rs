@@ -309,6 +309,18 @@ macro_rules! with_flow_control_bugs {
         StarvedNodeFloodsAgain = "starved-node-floods-again",
         /// Seeded bug: a tenant counts as down while the slow jobs that fill its queue are still running.
         BusyTenantTakenForDown = "busy-tenant-taken-for-down",
+        /// Seeded bug: the retries of a tenant are no longer throttled as soon as it seems to be down.
+        BusyTenantLosesRetries = "busy-tenant-loses-retries",
+        /// Seeded bug: the last retries of a tenant count although it may have been taken for down by mistake.
+        DoubtedTenantLosesLastRetries = "doubted-tenant-loses-last-retries",
+        /// Seeded bug: one quick success makes the jobs that a tenant has accepted seem to be those of the others.
+        BurstTakenForUsualLoad = "burst-taken-for-usual-load",
+        /// Seeded bug: a further tenant that is down needs as many rejections under a throttle as without one.
+        ThrottleHidesDownTenant = "throttle-hides-down-tenant",
+        /// Seeded bug: a quick first attempt ends the limit on retries that the receiver is still working on.
+        QuickTasksReleaseSlowRetries = "quick-tasks-release-slow-retries",
+        /// Seeded bug: retries may overflow a queue unnoticed as long as a few first attempts run beside them.
+        FirstAttemptsHideOverflow = "first-attempts-hide-overflow",
         /// Seeded bug: a single node puts the errors of broken backends down to the load of other nodes.
         SingleNodeAwaitsPeers = "single-node-awaits-peers",
         /// Seeded bug: a busy receiver's breaker opens only after hundreds of tasks with a single attempt have died.

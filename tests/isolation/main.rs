@@ -27,6 +27,7 @@ mod protection;
 mod quick_pool;
 mod random_errors;
 mod receiver;
+mod shared_class;
 mod shared_limits;
 mod slow_pool;
 mod slow_rejections;
@@ -86,6 +87,31 @@ fn failing_tasks_do_not_stop_their_path() {
 #[test]
 fn tenants_that_are_down_do_not_throttle_their_path_class() {
     check_seeds(5, neighbours::check_down_tenants);
+}
+
+/// In these seeds, a throttle starts before the last of three tenants is known to be down.
+#[test]
+fn throttle_does_not_hide_a_tenant_that_is_down() {
+    for seed in [52, 90, 291] {
+        if let Err(breach) = neighbours::check_down_tenants(&mut Case::new(seed, false)) {
+            panic!("seed {seed}: {breach}");
+        }
+    }
+}
+
+#[test]
+fn retries_get_past_those_of_a_tenant_that_is_down() {
+    check_seeds(2, shared_class::check_retries_beside_a_down_tenant);
+}
+
+#[test]
+fn quick_tasks_do_not_hide_the_overload_of_their_path_class() {
+    check_seeds(4, shared_class::check_mailing_from_one_node);
+}
+
+#[test]
+fn tenants_that_other_nodes_keep_busy_lose_no_tasks() {
+    check_seeds(3, shared_class::check_mailing_from_three_nodes);
 }
 
 #[test]

@@ -241,6 +241,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::CrowdingLingers
         | Bug::RestartKillsSingleAttempts
         | Bug::BusyTenantTakenForDown
+        | Bug::BusyTenantLosesRetries
+        | Bug::DoubtedTenantLosesLastRetries
+        | Bug::BurstTakenForUsualLoad
+        | Bug::ThrottleHidesDownTenant
+        | Bug::QuickTasksReleaseSlowRetries
+        | Bug::FirstAttemptsHideOverflow
         | Bug::SingleNodeAwaitsPeers
         | Bug::StarvedNodeFloodsAgain
         | Bug::FullListenQueueCostsAttempts

@@ -107,7 +107,9 @@ impl Flows {
         let is_beside_burst =
             now < origin.flooded_until && narrowest.controller.backlog_since().is_none();
         let may_die_of_burst = key.kind == AttemptKind::LastRetry
-            && (is_beside_burst || narrowest.controller.is_serving_burst());
+            && (is_beside_burst
+                || narrowest.controller.is_serving_burst()
+                || narrowest.failing_urls.may_be_mistaken(now));
         let is_crowded = now < origin.crowded_until
             || may_die_of_burst
             || origin.may_have_full_listen_queue(feedback, now);

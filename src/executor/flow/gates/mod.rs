@@ -14,7 +14,7 @@ use foldhash::HashMap;
 use super::accept_queue::AcceptQueue;
 use super::controller::{Admission, BreakerState, Controller, Standing, Throttle, Ticket};
 use super::drops::Drops;
-use super::failing_urls::FailingUrls;
+use super::failing_urls::{FailingUrls, Position};
 use super::handover::{Claim, Handover};
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::listen_queue::ListenQueue;
@@ -82,7 +82,7 @@ pub(super) struct Scope {
     /// Only a path's or a key's is used.
     pub turn_record: TurnRecord,
     /// Only the narrowest scope's is used.
-    failing_urls: FailingUrls,
+    pub failing_urls: FailingUrls,
     /// When the narrowest scope last started a delivery under the throttle of a wider one, or had its backlog
     /// rejected outside it.
     last_shared_turn: Duration,
@@ -106,7 +106,7 @@ pub(super) struct GatePass {
     tickets: [Ticket; SCOPES_MAX],
     tenure: Tenure,
     /// Its place among the deliveries of the narrowest scope.
-    position: u64,
+    position: Position,
     /// When the delivery started, if it counts against a limit on connections.
     started: Option<Duration>,
 }

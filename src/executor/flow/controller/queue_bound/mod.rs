@@ -21,6 +21,8 @@ const TRIAL_TIME_MIN: Duration = Duration::from_secs(3);
 const LONE_REJECTIONS_MAX: u32 = 3;
 /// The same holds for a pool's bound once the 429s have outnumbered the successes by this many more than its size.
 const REJECTION_EXCESS_MAX: u32 = 20;
+/// Each successful retry vouches for one that is rejected, and up to this many are saved up.
+const VOUCHED_RETRIES_MAX: u32 = 4;
 /// After a cut, the size stays for this many round trips.
 const HOLD_ROUNDS: u32 = 8;
 /// If growth has raised the latency by less than this factor, the receiver has a rate limit or hardly any
@@ -69,6 +71,8 @@ pub(super) struct QueueBound {
     last_start: Duration,
     /// When a first attempt last ended.
     last_first_attempt: Duration,
+    /// See [`VOUCHED_RETRIES_MAX`].
+    vouched_retries: u32,
     /// The 429s since the last success of requests that have met no other.
     lone_rejections: u32,
     /// By how many the 429s of the deliveries since the last cut have lately outnumbered the successes.
@@ -135,11 +139,7 @@ impl QueueBound {
         }
 
         self.count_lone_rejection(seen, concurrency);
-
-        let is_retry = seen.standing.kind.is_retry();
-        if !is_retry {
-            self.last_first_attempt = seen.now;
-        }
+        let is_evidence = self.weigh_attempt(seen);
 
         // The deliveries from before a cut report the overload that has led to it.
         if concurrency.is_among_first(self.started_at_cut) {
@@ -156,10 +156,7 @@ impl QueueBound {
             self.successes += 1;
         }
 
-        // A retry may fail through its task's own fault, so it is judged only if nothing else is left.
-        let are_only_retries_left = seen.now > self.last_first_attempt + self.round_trip
-            && !bugs::on(Bug::RetriesOverflowQueue);
-        if is_retry && !are_only_retries_left {
+        if !is_evidence {
             return;
         }
 
@@ -175,6 +172,26 @@ impl QueueBound {
         if self.rejections.reaches(threshold, seen) {
             self.on_overflow(concurrency, seen.now);
         }
+    }
+
+    /// Records a result, and returns whether it says something about the queue. A retry may fail through its
+    /// task's own fault, so it does only while other retries succeed, or if nothing else is left.
+    fn weigh_attempt(&mut self, seen: &Observation) -> bool {
+        if !seen.standing.kind.is_retry() {
+            self.last_first_attempt = seen.now;
+            return true;
+        }
+
+        if seen.signal == Signal::Success && !bugs::on(Bug::FirstAttemptsHideOverflow) {
+            self.vouched_retries = VOUCHED_RETRIES_MAX.min(self.vouched_retries + 1);
+        }
+        let is_vouched_for = self.vouched_retries > 0;
+        if is_vouched_for && seen.signal.is_overload() {
+            self.vouched_retries -= 1;
+        }
+
+        let are_only_retries_left = seen.now > self.last_first_attempt + self.round_trip;
+        (is_vouched_for || are_only_retries_left) && !bugs::on(Bug::RetriesOverflowQueue)
     }
 
     fn count_lone_rejection(&mut self, seen: &Observation, concurrency: Concurrency) {

@@ -1,5 +1,7 @@
 use super::super::full_queue::tests::result;
 use super::*;
+use crate::executor::flow::controller::Standing;
+use crate::executor::flow::key::AttemptKind;
 
 fn need_after_rejection(at: Duration) -> Need {
     Need {
@@ -182,4 +184,24 @@ fn three_429s_for_lone_requests_end_a_bound_at_once() {
     assert!(!is_useless_after(&[lone, lone, (Signal::Success, 1), lone]));
     assert!(!is_useless_after(&[lone, lone, (Signal::RateLimited, 2)]));
     assert!(!is_useless_after(&[(Signal::Unavailable, 1); 3]));
+}
+
+#[test]
+fn successful_retries_vouch_for_up_to_four_rejected_ones_beside_first_attempts() {
+    let counted_after = |successes| {
+        let mut bound = QueueBound::new(with_in_flight(12), Duration::from_secs(1), Duration::ZERO);
+        let mut weigh_retry = |signal| {
+            bound.weigh_attempt(&Observation {
+                standing: Standing::of_task(AttemptKind::Retry),
+                ..result(signal, 0, 0)
+            })
+        };
+
+        for _ in 0..successes {
+            weigh_retry(Signal::Success);
+        }
+        (0..10).filter(|_| weigh_retry(Signal::Unavailable)).count()
+    };
+
+    assert_eq!([0, 1, 4, 5].map(counted_after), [0, 1, 4, 4]);
 }

@@ -1,0 +1,267 @@
+//! Recognises URLs that are always rejected while others of their path class succeed.
+//!
+//! Tenants whose URLs differ only in an id share a scope. If one of them is down, its 503s say nothing
+//! about the load, and must not throttle the others. But a tenant whose queue is full of slow jobs looks the
+//! same for a while, so at first only attempts that their tasks can spare are sent at full speed.
+
+use std::time::Duration;
+
+use super::key::AttemptKind;
+use crate::bugs::{self, Bug};
+
+/// A scope remembers this many URLs. A new one replaces that with the fewest rejections.
+const URLS_MAX: usize = 16;
+/// A URL is suspected after this many rejections in a row, which is more than one task has by default.
+const SUSPECT_REJECTIONS: u32 = 20;
+/// Those would take long under a throttle, so this many are enough there if another URL seems down already.
+const THROTTLED_SUSPECT_REJECTIONS: u32 = 5;
+/// A URL counts as healthy for this long after a success. An overloaded receiver serves each now and then.
+const TRUSTED_FOR: Duration = Duration::from_secs(10);
+/// If the deliveries in flight exceed the usual number by more than this, they may be jobs that a suspected
+/// URL has accepted. They get some time to show that.
+const SPARE_DELIVERIES: u64 = 2;
+const PATIENCE: Duration = Duration::from_secs(10);
+/// If a suspected URL may have been busy, with the jobs of this node or of others, it has this long to succeed.
+const DOUBTED_FOR: Duration = Duration::from_secs(30);
+/// A URL is forgotten after this long without a rejection.
+const MEMORY: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(super) struct FailingUrls {
+    urls: Vec<Url>,
+    /// The URL and the time of the latest success.
+    last_success: Option<(u64, Duration)>,
+    /// How many deliveries have started, ended and succeeded.
+    started: u64,
+    ended: u64,
+    succeeded: u64,
+    /// How many were in flight at the latest success, as far as the successes account for them.
+    usual_in_flight: u64,
+    /// Until when a URL that has been taken for down may be overloaded instead.
+    doubted_until: Duration,
+}
+
+/// How many of the scope's deliveries had started, including this one, and how many had succeeded by then.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Position {
+    started: u64,
+    succeeded: u64,
+}
+
+/// A delivery that got a 502 or 503, or whose connection broke.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rejection {
+    pub url: u64,
+    pub position: Position,
+    /// Whether it is a first attempt that a throttle has held.
+    pub is_throttled: bool,
+    /// Whether other nodes send to the same receivers.
+    pub has_peers: bool,
+}
+
+#[derive(Debug, Default)]
+struct Url {
+    hash: u64,
+    rejections: u32,
+    last_rejection: Duration,
+    trusted_until: Duration,
+    suspicion: Option<Suspicion>,
+    verdict: Verdict,
+}
+
+/// What a URL's rejections are put down to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Verdict {
+    #[default]
+    Overloaded,
+    /// Its first attempts are no signs of overload, unless their tasks allow no retry.
+    SeemsDown,
+    /// None of its attempts is.
+    Down,
+}
+
+#[derive(Debug)]
+struct Suspicion {
+    since: Duration,
+    /// How many deliveries had started by then, and how many of those are still in flight.
+    started: u64,
+    in_flight: u64,
+    /// Up to this many of them are probably those of the other URLs.
+    others_in_flight: u64,
+    may_be_busy: bool,
+    has_peers: bool,
+    /// Whether another URL has succeeded shortly before, or since.
+    is_another_healthy: bool,
+}
+
+impl Suspicion {
+    fn verdict(&self, now: Duration) -> Verdict {
+        let may_have_jobs = self.may_be_busy
+            && self.in_flight > self.others_in_flight
+            && now < self.since + PATIENCE
+            && !bugs::on(Bug::BusyTenantTakenForDown);
+        let is_in_doubt = (self.may_be_busy || self.has_peers)
+            && now < self.since + DOUBTED_FOR
+            && !bugs::on(Bug::BusyTenantLosesRetries);
+
+        if !self.is_another_healthy || may_have_jobs {
+            Verdict::Overloaded
+        } else if is_in_doubt {
+            Verdict::SeemsDown
+        } else {
+            Verdict::Down
+        }
+    }
+}
+
+impl FailingUrls {
+    pub fn on_start(&mut self) -> Position {
+        self.started += 1;
+        Position {
+            started: self.started,
+            succeeded: self.succeeded,
+        }
+    }
+
+    /// Records the end of a delivery. This comes before its result.
+    pub fn on_end(&mut self, position: Position) {
+        self.ended += 1;
+        for suspicion in self.urls.iter_mut().flat_map(|url| &mut url.suspicion) {
+            suspicion.in_flight -= u64::from(position.started <= suspicion.started);
+        }
+    }
+
+    pub fn on_rejection(&mut self, rejection: Rejection, now: Duration) {
+        self.forget_old(now);
+
+        // Rejections return first, so the deliveries that this one has overtaken have been accepted.
+        let overtaken = rejection.position.started.saturating_sub(self.ended);
+        let others_in_flight = self.usual_in_flight + SPARE_DELIVERIES;
+        let suspicion = Suspicion {
+            since: now,
+            started: self.started,
+            in_flight: self.started - self.ended,
+            others_in_flight,
+            may_be_busy: overtaken > others_in_flight,
+            has_peers: rejection.has_peers,
+            is_another_healthy: self
+                .last_success
+                .is_some_and(|(other, at)| other != rejection.url && now < at + TRUSTED_FOR),
+        };
+
+        let is_any_down = self
+            .urls
+            .iter()
+            .any(|url| url.verdict >= Verdict::SeemsDown);
+        let is_hurried = rejection.is_throttled && is_any_down;
+        let needed = if is_hurried && !bugs::on(Bug::ThrottleHidesDownTenant) {
+            THROTTLED_SUSPECT_REJECTIONS
+        } else {
+            SUSPECT_REJECTIONS
+        };
+
+        let url = self.get_or_insert(rejection.url);
+        url.rejections = url.rejections.saturating_add(1);
+        url.last_rejection = now;
+        if url.rejections >= needed && now >= url.trusted_until {
+            url.suspicion.get_or_insert(suspicion);
+        }
+    }
+
+    pub fn on_success(&mut self, hash: u64, position: Position, took: Duration, now: Duration) {
+        self.forget_old(now);
+        self.last_success = Some((hash, now));
+
+        // Under a steady load, as many others succeed during a delivery as are in flight beside it. That does
+        // not hold for a quick one in the middle of a burst, whose jobs must not seem usual.
+        let mut accounted_for = self
+            .usual_in_flight
+            .max(self.succeeded - position.succeeded);
+        if bugs::on(Bug::BurstTakenForUsualLoad) {
+            accounted_for = u64::MAX;
+        }
+        self.usual_in_flight = accounted_for.min(self.started - self.ended);
+        self.succeeded += 1;
+
+        let started = now.saturating_sub(took);
+        for url in &mut self.urls {
+            if url.hash == hash {
+                if url.verdict >= Verdict::SeemsDown {
+                    self.doubted_until = now + DOUBTED_FOR;
+                }
+                *url = Url {
+                    hash,
+                    last_rejection: url.last_rejection,
+                    trusted_until: now + TRUSTED_FOR,
+                    ..Url::default()
+                };
+            } else if let Some(suspicion) = &mut url.suspicion {
+                suspicion.is_another_healthy |= suspicion.since <= started;
+            }
+        }
+    }
+
+    /// Updates the verdicts after a result, and returns the gravest one that is new.
+    pub fn review(&mut self, now: Duration) -> Option<Verdict> {
+        let mut gravest = None;
+
+        for url in &mut self.urls {
+            let Some(suspicion) = &url.suspicion else {
+                continue;
+            };
+            let verdict = suspicion.verdict(now);
+            if verdict <= url.verdict {
+                continue;
+            }
+
+            url.verdict = verdict;
+            gravest = gravest.max(Some(verdict));
+            if verdict == Verdict::SeemsDown {
+                self.doubted_until = self.doubted_until.max(suspicion.since + DOUBTED_FOR);
+            }
+        }
+        gravest
+    }
+
+    /// Returns whether the rejection of such an attempt is put down to its URL, and not to the load.
+    pub fn is_down(&self, hash: u64, kind: AttemptKind) -> bool {
+        let needed = if kind == AttemptKind::First {
+            Verdict::SeemsDown
+        } else {
+            Verdict::Down
+        };
+        self.urls
+            .iter()
+            .any(|url| url.hash == hash && url.verdict >= needed)
+    }
+
+    /// Returns whether attempts may have been wasted on an overloaded URL that was taken for down.
+    pub fn may_be_mistaken(&self, now: Duration) -> bool {
+        now < self.doubted_until && !bugs::on(Bug::DoubtedTenantLosesLastRetries)
+    }
+
+    fn get_or_insert(&mut self, hash: u64) -> &mut Url {
+        if let Some(index) = self.urls.iter().position(|url| url.hash == hash) {
+            return &mut self.urls[index];
+        }
+
+        if self.urls.len() == URLS_MAX {
+            self.urls.sort_by_key(|url| url.rejections);
+            self.urls.swap_remove(0);
+        }
+
+        let index = self.urls.len();
+        self.urls.push(Url {
+            hash,
+            ..Url::default()
+        });
+        &mut self.urls[index]
+    }
+
+    fn forget_old(&mut self, now: Duration) {
+        self.urls.retain(|url| now < url.last_rejection + MEMORY);
+    }
+}
+
+#[cfg(test)]
+mod tests;

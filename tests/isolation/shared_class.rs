@@ -1,0 +1,128 @@
+//! Mailings of slow jobs that share their path class, and thus one throttle, with quick tasks.
+
+use horolog::model::Stage;
+
+use crate::case::{Case, Verdict, require};
+use crate::floods::mailing_to_pool;
+use crate::full_queue::count;
+use crate::workload::*;
+
+const MAILING_TASKS: u64 = 600;
+const QUICK_TENANT: u64 = 10_000;
+
+/// A mailing to tenants that share 20 workers, beside a tenant whose tasks need none of them.
+struct Mailing {
+    nodes: u64,
+    tenants: u64,
+    latency: u64,
+    /// The time between the quick tasks.
+    interval: u64,
+}
+
+impl Mailing {
+    fn require_delivery(&self, case: &mut Case, rejections_max: usize) -> Verdict {
+        let mut streams = Vec::new();
+        for index in 0..self.tenants {
+            let start = 10 * SECOND + case.below(300);
+            let mut stream = Stream {
+                tenant: Some(QUICK_TENANT + 1 + index),
+                period: start..start + 1,
+                batch: MAILING_TASKS / self.tenants,
+                ..mailing_to_pool(20, 20, self.latency)
+            };
+            if index > 0 {
+                stream.capacity = Some(Capacity::PoolOf(0));
+            }
+            streams.push(stream);
+        }
+        streams.push(Stream {
+            tenant: Some(QUICK_TENANT),
+            interval: self.interval,
+            ..Stream::healthy(SECOND..2 * MINUTE)
+        });
+
+        let reports = case.run(&Workload {
+            nodes: self.nodes,
+            streams,
+            endpoint: None,
+            duration: 6 * MINUTE,
+        });
+        let tasks = Vec::from_iter(reports.into_iter().flatten());
+
+        let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
+        require!(lost == 0, "{lost} tasks were lost");
+
+        let rejections = tasks.iter().flat_map(|task| &task.requests).count() - tasks.len();
+        require!(
+            rejections <= rejections_max,
+            "{rejections} requests were rejected"
+        );
+        Ok(())
+    }
+}
+
+/// Lets quick tasks succeed during the first burst, and later beside the retries.
+pub fn check_mailing_from_one_node(case: &mut Case) -> Verdict {
+    let mailing = Mailing {
+        nodes: 1,
+        tenants: case.pick(&[1, 3, 8, 14]),
+        latency: case.pick(&[2 * SECOND, 6 * SECOND]),
+        interval: case.pick(&[50, 100, 500]),
+    };
+    mailing.require_delivery(case, 1_200)
+}
+
+/// Lets one node fill the queue, so that the tenants seem to be down to the others.
+pub fn check_mailing_from_three_nodes(case: &mut Case) -> Verdict {
+    let mailing = Mailing {
+        nodes: 3,
+        tenants: case.pick(&[1, 3]),
+        latency: 2 * SECOND,
+        interval: 500,
+    };
+    mailing.require_delivery(case, 1_500)
+}
+
+/// Checks how long the retries of a tenant wait for those of another that is down.
+pub fn check_retries_beside_a_down_tenant(case: &mut Case) -> Verdict {
+    let unlucky = Stream {
+        tenant: Some(QUICK_TENANT),
+        interval: 100,
+        fault: Some(Fault {
+            failure: Failure::Status(500),
+            affects: Affected::Requests(5),
+            period: FOREVER,
+        }),
+        ..Stream::healthy(SECOND..2 * MINUTE)
+    };
+    let down = Stream {
+        tenant: Some(QUICK_TENANT + 1),
+        batch: 500,
+        attempts: case.pick(&[3, 10]),
+        fault: Some(Fault {
+            failure: Failure::Status(case.pick(&[502, 503])),
+            affects: Affected::All,
+            period: FOREVER,
+        }),
+        ..Stream::healthy(10 * SECOND..11 * SECOND)
+    };
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![unlucky, down],
+        endpoint: None,
+        duration: 4 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
+    require!(lost == 0, "{lost} tasks were lost");
+
+    // A node of a cluster first waits to see whether the other tenant is only busy.
+    let allowed = if workload.nodes == 1 { 10 } else { 40 } * SECOND;
+    let waits = tasks
+        .iter()
+        .filter_map(|task| Some(task.requests.get(1)?.start - task.due));
+    let wait = waits.max().unwrap();
+    require!(wait <= allowed, "a first retry came after {wait} ms");
+    Ok(())
+}
