@@ -309,6 +309,8 @@ macro_rules! with_flow_control_bugs {
         StarvedNodeFloodsAgain = "starved-node-floods-again",
         /// Seeded bug: a tenant counts as down while the slow jobs that fill its queue are still running.
         BusyTenantTakenForDown = "busy-tenant-taken-for-down",
+        /// Seeded bug: a tenant is taken for down although another has shown that their receiver is overloaded.
+        CrowdedTenantTakenForDown = "crowded-tenant-taken-for-down",
         /// Seeded bug: the retries of a tenant are no longer throttled as soon as it seems to be down.
         BusyTenantLosesRetries = "busy-tenant-loses-retries",
         /// Seeded bug: the last retries of a tenant count although it may have been taken for down by mistake.

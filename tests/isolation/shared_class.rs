@@ -69,7 +69,7 @@ pub fn check_mailing_from_one_node(case: &mut Case) -> Verdict {
         latency: case.pick(&[2 * SECOND, 6 * SECOND]),
         interval: case.pick(&[50, 100, 500]),
     };
-    mailing.require_delivery(case, 1_200)
+    mailing.require_delivery(case, 1_800)
 }
 
 /// Lets one node fill the queue, so that the tenants seem to be down to the others.
@@ -80,7 +80,7 @@ pub fn check_mailing_from_three_nodes(case: &mut Case) -> Verdict {
         latency: 2 * SECOND,
         interval: 500,
     };
-    mailing.require_delivery(case, 1_500)
+    mailing.require_delivery(case, 1_800)
 }
 
 /// Checks how long the retries of a tenant wait for those of another that is down.

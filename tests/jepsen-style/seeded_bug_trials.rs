@@ -241,6 +241,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::CrowdingLingers
         | Bug::RestartKillsSingleAttempts
         | Bug::BusyTenantTakenForDown
+        | Bug::CrowdedTenantTakenForDown
         | Bug::BusyTenantLosesRetries
         | Bug::DoubtedTenantLosesLastRetries
         | Bug::BurstTakenForUsualLoad

@@ -15,6 +15,8 @@ const URLS_MAX: usize = 16;
 const SUSPECT_REJECTIONS: u32 = 20;
 /// Those would take long under a throttle, so this many are enough there if another URL seems down already.
 const THROTTLED_SUSPECT_REJECTIONS: u32 = 5;
+/// A success after this many shows an overloaded receiver, whose other URLs may share its workers.
+const BUSY_REJECTIONS: u32 = 10;
 /// A URL counts as healthy for this long after a success. An overloaded receiver serves each now and then.
 const TRUSTED_FOR: Duration = Duration::from_secs(10);
 /// If the deliveries in flight exceed the usual number by more than this, they may be jobs that a suspected
@@ -39,6 +41,8 @@ pub(super) struct FailingUrls {
     usual_in_flight: u64,
     /// Until when a URL that has been taken for down may be overloaded instead.
     doubted_until: Duration,
+    /// Until when no further URL is taken for down, because one has succeeded after a long run of rejections.
+    busy_until: Duration,
 }
 
 /// How many of the scope's deliveries had started, including this one, and how many had succeeded by then.
@@ -88,8 +92,10 @@ struct Suspicion {
     in_flight: u64,
     /// Up to this many of them are probably those of the other URLs.
     others_in_flight: u64,
+    /// Whether the receiver had accepted more than that number.
     may_be_busy: bool,
-    has_peers: bool,
+    /// Whether any jobs, of this node or of others, could have filled the receiver.
+    may_be_full: bool,
     /// Whether another URL has succeeded shortly before, or since.
     is_another_healthy: bool,
 }
@@ -100,7 +106,7 @@ impl Suspicion {
             && self.in_flight > self.others_in_flight
             && now < self.since + PATIENCE
             && !bugs::on(Bug::BusyTenantTakenForDown);
-        let is_in_doubt = (self.may_be_busy || self.has_peers)
+        let is_in_doubt = self.may_be_full
             && now < self.since + DOUBTED_FOR
             && !bugs::on(Bug::BusyTenantLosesRetries);
 
@@ -143,7 +149,7 @@ impl FailingUrls {
             in_flight: self.started - self.ended,
             others_in_flight,
             may_be_busy: overtaken > others_in_flight,
-            has_peers: rejection.has_peers,
+            may_be_full: overtaken > SPARE_DELIVERIES || rejection.has_peers,
             is_another_healthy: self
                 .last_success
                 .is_some_and(|(other, at)| other != rejection.url && now < at + TRUSTED_FOR),
@@ -186,6 +192,9 @@ impl FailingUrls {
         let started = now.saturating_sub(took);
         for url in &mut self.urls {
             if url.hash == hash {
+                if url.rejections >= BUSY_REJECTIONS && !bugs::on(Bug::CrowdedTenantTakenForDown) {
+                    self.busy_until = now + DOUBTED_FOR;
+                }
                 if url.verdict >= Verdict::SeemsDown {
                     self.doubted_until = now + DOUBTED_FOR;
                 }
@@ -203,8 +212,11 @@ impl FailingUrls {
 
     /// Updates the verdicts after a result, and returns the gravest one that is new.
     pub fn review(&mut self, now: Duration) -> Option<Verdict> {
-        let mut gravest = None;
+        if now < self.busy_until {
+            return None;
+        }
 
+        let mut gravest = None;
         for url in &mut self.urls {
             let Some(suspicion) = &url.suspicion else {
                 continue;

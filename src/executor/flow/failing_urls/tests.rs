@@ -92,7 +92,7 @@ fn url_is_down_at_once_if_another_has_succeeded_in_the_last_ten_seconds() {
 fn url_is_trusted_for_ten_seconds_after_a_success() {
     let verdict_at = |second| {
         let mut class = Class::with_healthy_url(false);
-        class.reject(DOWN, 20, 0);
+        class.reject(DOWN, 1, 0);
         class.succeed(DOWN, 0, 0);
 
         class.succeed(HEALTHY, 0, second);
@@ -135,7 +135,36 @@ fn deliveries_are_usual_only_as_far_as_successes_account_for_them() {
         class.reject(DOWN, 20, 0)
     };
 
-    assert_eq!([8, 9].map(verdict_after), [Overloaded, Down]);
+    assert_eq!([8, 9].map(verdict_after), [Overloaded, SeemsDown]);
+}
+
+#[test]
+fn no_url_is_taken_for_down_for_30_seconds_after_one_has_ended_a_run_of_ten_rejections() {
+    let verdict_after = |rejections, second| {
+        let mut class = Class::default();
+        class.reject(OTHER, rejections, 0);
+        class.succeed(OTHER, 0, 0);
+
+        class.succeed(HEALTHY, 0, second);
+        class.reject(DOWN, 20, second)
+    };
+
+    assert_eq!(verdict_after(10, 29), Overloaded);
+
+    assert_eq!(verdict_after(9, 29), Down);
+    assert_eq!(verdict_after(10, 30), Down);
+}
+
+#[test]
+fn single_node_has_no_doubt_with_up_to_two_deliveries_in_flight() {
+    let verdict_beside = |deliveries| {
+        let mut class = Class::with_healthy_url(false);
+        class.start(deliveries);
+        class.reject(DOWN, 20, 0);
+        class.reject(DOWN, 1, 10)
+    };
+
+    assert_eq!([2, 3].map(verdict_beside), [Down, SeemsDown]);
 }
 
 #[test]
