@@ -319,7 +319,7 @@ macro_rules! with_flow_control_bugs {
         BurstTakenForUsualLoad = "burst-taken-for-usual-load",
         /// Seeded bug: a further tenant that is down needs as many rejections under a throttle as without one.
         ThrottleHidesDownTenant = "throttle-hides-down-tenant",
-        /// Seeded bug: a quick first attempt ends the limit on retries that the receiver is still working on.
+        /// Seeded bug: a successful first attempt puts rejected retries down to their tasks, although others succeed.
         QuickTasksReleaseSlowRetries = "quick-tasks-release-slow-retries",
         /// Seeded bug: retries may overflow a queue unnoticed as long as a few first attempts run beside them.
         FirstAttemptsHideOverflow = "first-attempts-hide-overflow",

@@ -64,6 +64,15 @@ fn check_seeds(percent: u64, check: fn(&mut Case) -> Verdict) {
     );
 }
 
+/// Runs `check` with seeds that reach a situation that is too rare for a short run.
+fn replay_seeds(seeds: &[u64], check: fn(&mut Case) -> Verdict) {
+    for seed in seeds {
+        if let Err(breach) = check(&mut Case::new(*seed, false)) {
+            panic!("seed {seed}: {breach}");
+        }
+    }
+}
+
 #[test]
 fn neighbours_do_not_delay_healthy_tasks() {
     check_seeds(60, neighbours::check_other_scopes);
@@ -92,11 +101,7 @@ fn tenants_that_are_down_do_not_throttle_their_path_class() {
 /// In these seeds, a throttle starts before the last of three tenants is known to be down.
 #[test]
 fn throttle_does_not_hide_a_tenant_that_is_down() {
-    for seed in [52, 90, 291] {
-        if let Err(breach) = neighbours::check_down_tenants(&mut Case::new(seed, false)) {
-            panic!("seed {seed}: {breach}");
-        }
-    }
+    replay_seeds(&[52, 90, 291], neighbours::check_down_tenants);
 }
 
 #[test]
@@ -107,6 +112,17 @@ fn retries_get_past_those_of_a_tenant_that_is_down() {
 #[test]
 fn quick_tasks_do_not_hide_the_overload_of_their_path_class() {
     check_seeds(4, shared_class::check_mailing_from_one_node);
+}
+
+/// In these seeds, the throttle ends too early, and the next burst rejects most tenants twenty times in a row.
+#[test]
+fn tenants_that_share_their_workers_are_not_taken_for_down() {
+    replay_seeds(&[58, 104], shared_class::check_mailing_from_one_node);
+}
+
+#[test]
+fn slow_retries_are_throttled_beside_quick_tasks() {
+    check_seeds(2, shared_class::check_retries_beside_many_quick_tasks);
 }
 
 #[test]
@@ -128,11 +144,7 @@ fn overloaded_receiver_works_at_its_capacity() {
 /// are too rare for a short run.
 #[test]
 fn rare_overloads_are_handled() {
-    for seed in [36, 315, 541] {
-        if let Err(breach) = protection::check_overload(&mut Case::new(seed, false)) {
-            panic!("seed {seed}: {breach}");
-        }
-    }
+    replay_seeds(&[36, 315, 541], protection::check_overload);
 }
 
 /// In this seed, the nodes take a shared queue of over half the timeout for slow tasks most easily.

@@ -3,6 +3,7 @@
 use horolog::model::Stage;
 
 use crate::case::{Case, Verdict, require};
+use crate::cluster::TaskReport;
 use crate::floods::mailing_to_pool;
 use crate::full_queue::count;
 use crate::workload::*;
@@ -20,7 +21,7 @@ struct Mailing {
 }
 
 impl Mailing {
-    fn require_delivery(&self, case: &mut Case, rejections_max: usize) -> Verdict {
+    fn run(&self, case: &mut Case) -> Vec<TaskReport> {
         let mut streams = Vec::new();
         for index in 0..self.tenants {
             let start = 10 * SECOND + case.below(300);
@@ -47,18 +48,20 @@ impl Mailing {
             endpoint: None,
             duration: 6 * MINUTE,
         });
-        let tasks = Vec::from_iter(reports.into_iter().flatten());
-
-        let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
-        require!(lost == 0, "{lost} tasks were lost");
-
-        let rejections = tasks.iter().flat_map(|task| &task.requests).count() - tasks.len();
-        require!(
-            rejections <= rejections_max,
-            "{rejections} requests were rejected"
-        );
-        Ok(())
+        reports.into_iter().flatten().collect()
     }
+}
+
+fn require_delivery(tasks: &[TaskReport], rejections_max: usize) -> Verdict {
+    let lost = tasks.len() as u64 - count(tasks, Stage::Done);
+    require!(lost == 0, "{lost} tasks were lost");
+
+    let rejections = tasks.iter().flat_map(|task| &task.requests).count() - tasks.len();
+    require!(
+        rejections <= rejections_max,
+        "{rejections} requests were rejected"
+    );
+    Ok(())
 }
 
 /// Lets quick tasks succeed during the first burst, and later beside the retries.
@@ -69,7 +72,7 @@ pub fn check_mailing_from_one_node(case: &mut Case) -> Verdict {
         latency: case.pick(&[2 * SECOND, 6 * SECOND]),
         interval: case.pick(&[50, 100, 500]),
     };
-    mailing.require_delivery(case, 1_800)
+    require_delivery(&mailing.run(case), 1_800)
 }
 
 /// Lets one node fill the queue, so that the tenants seem to be down to the others.
@@ -80,7 +83,36 @@ pub fn check_mailing_from_three_nodes(case: &mut Case) -> Verdict {
         latency: 2 * SECOND,
         interval: 500,
     };
-    mailing.require_delivery(case, 1_800)
+    require_delivery(&mailing.run(case), 1_800)
+}
+
+/// Fails the first attempts of a mailing, so that only its retries meet the full queue.
+pub fn check_retries_beside_many_quick_tasks(case: &mut Case) -> Verdict {
+    let start = 10 * SECOND + case.below(300);
+    let mailing = Stream {
+        period: start..start + 1,
+        batch: MAILING_TASKS,
+        attempts: 4,
+        fault: Some(Fault {
+            failure: Failure::Status(500),
+            affects: Affected::FirstAttempts,
+            period: FOREVER,
+        }),
+        ..mailing_to_pool(20, 20, 2 * SECOND)
+    };
+    let quick = Stream {
+        interval: case.pick(&[25, 50]),
+        ..Stream::healthy(SECOND..2 * MINUTE)
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![mailing, quick],
+        endpoint: None,
+        duration: 5 * MINUTE,
+    };
+
+    let tasks = case.run(&workload).remove(0);
+    require_delivery(&tasks, MAILING_TASKS as usize + 1_000)
 }
 
 /// Checks how long the retries of a tenant wait for those of another that is down.

@@ -26,6 +26,8 @@ const SPIKE_MAX: Duration = Duration::from_secs(4);
 const NEW_ERRORS_BELIEVED_FOR: Duration = Duration::from_secs(120);
 /// It takes this many successes in a row, each after a failure of the others, to leave their limit.
 const RECOVERY_SUCCESSES: u32 = 4;
+/// A successful retry shows for this long, or for as long as it took, that retries do not fail by their own fault.
+const RETRIES_TRUSTED_FOR: Duration = Duration::from_secs(3);
 /// Signs of overload are forgotten after this long without another.
 pub(super) const MEMORY: Duration = Duration::from_secs(60);
 /// Two such periods are the "about ten seconds" above.
@@ -76,6 +78,7 @@ pub(super) struct Evidence {
     pub first_attempts_excess: f64,
     /// The weighted excess of errors among retries.
     retries_excess: f64,
+    retries_trusted_until: Duration,
     /// The period over which the new members have built up their excess of errors.
     new_errors: Range<Duration>,
     members: Members,
@@ -145,7 +148,13 @@ impl Evidence {
         }
         if seen.standing.kind.is_retry() && class == Class::Overloaded {
             self.retries_excess = (self.retries_excess - 1.0).max(0.0);
+            self.retries_trusted_until = seen.now + RETRIES_TRUSTED_FOR.max(seen.took);
         }
+    }
+
+    /// Returns whether a retry has succeeded lately.
+    pub fn do_retries_succeed(&self, now: Duration) -> bool {
+        now < self.retries_trusted_until && !bugs::on(Bug::QuickTasksReleaseSlowRetries)
     }
 
     /// Returns whether over 80 % of the latest attempts of new members have failed with errors.
@@ -207,6 +216,8 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Standing;
+    use super::super::full_queue::tests::result;
     use super::*;
 
     #[test]
@@ -216,7 +227,7 @@ mod tests {
             for second in seconds {
                 let seen = Observation {
                     member: *second,
-                    standing: super::super::Standing::of_task(AttemptKind::First),
+                    standing: Standing::of_task(AttemptKind::First),
                     signal: Signal::Unavailable,
                     has_neighbours: false,
                     has_peers: false,
@@ -234,6 +245,26 @@ mod tests {
 
         assert!(are_lasting(&[0, 3, 6]));
         assert!(!are_lasting(&[0, 5, 6]));
+    }
+
+    #[test]
+    fn successful_retry_is_remembered_for_three_seconds_or_as_long_as_it_took() {
+        let is_remembered = |took, age| {
+            let seen = Observation {
+                standing: Standing::of_task(AttemptKind::Retry),
+                ..result(Signal::Success, took, 10_000)
+            };
+
+            let mut evidence = Evidence::default();
+            evidence.add_success(Class::Overloaded, &seen);
+            evidence.do_retries_succeed(seen.now + Duration::from_millis(age))
+        };
+
+        assert!(is_remembered(20, 2_999));
+        assert!(is_remembered(5_000, 4_999));
+
+        assert!(!is_remembered(20, 3_000));
+        assert!(!is_remembered(5_000, 5_000));
     }
 
     #[test]

@@ -161,16 +161,6 @@ impl Throttle {
         self.limit = Some(Box::new(limit));
     }
 
-    /// Returns whether the receiver seems to be working on limited deliveries, since it would have rejected them
-    /// at once. Under a limit that timeouts have caused, they may just hang.
-    fn has_accepted_jobs(&self) -> bool {
-        let kind = self.limit.as_ref().map(|limit| &limit.kind);
-
-        self.limited_in_flight >= Concurrency::QUEUE_MIN
-            && !matches!(kind, Some(LimitKind::Concurrency(_)))
-            && !bugs::on(Bug::QuickTasksReleaseSlowRetries)
-    }
-
     pub(super) fn on_success(&mut self, was_limited: bool, seen: &Observation) {
         self.successes.increment(SECOND, seen.now);
         self.steady_successes.increment(STEADY_PERIOD, seen.now);
@@ -185,12 +175,12 @@ impl Throttle {
         self.credit = self.credit.saturating_add(earns_credit.into());
 
         let others_overloaded_at = self.mostly_overloaded_at();
-        let may_retries_succeed = self.has_accepted_jobs();
         let Some(evidence) = &mut self.evidence else {
             return;
         };
 
         evidence.add_success(class, seen);
+        let do_retries_fail = !evidence.do_retries_succeed(seen.now);
         let tally = &mut evidence.by_class[class as usize];
         if !bugs::on(Bug::MinorityThrottles) {
             tally.excess = tally
@@ -222,11 +212,14 @@ impl Throttle {
                 limit.covers_class[class as usize] = false;
                 *tally = Tally::default();
             }
-        } else if seen.standing.is_task && !was_limited && tally.excess < MEMBER_EXCESS {
+        } else if seen.standing.is_task
+            && !was_limited
+            && tally.excess < MEMBER_EXCESS
+            && do_retries_fail
+        {
             // If first attempts succeed while retries fail, the fault lies with those tasks.
-            let do_retries_fail = others_overloaded_at.is_some() && !may_retries_succeed;
             self.limit
-                .take_if(|_| do_retries_fail && may_release(Class::Overloaded));
+                .take_if(|_| others_overloaded_at.is_some() && may_release(Class::Overloaded));
             if self.limit.is_none() {
                 evidence.by_class[Class::Overloaded as usize].excess = 0;
             }
@@ -307,19 +300,6 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn three_limited_deliveries_in_flight_count_as_accepted() {
-        let has_jobs = |limited_in_flight| {
-            let throttle = Throttle {
-                limited_in_flight,
-                ..Throttle::default()
-            };
-            throttle.has_accepted_jobs()
-        };
-
-        assert_eq!([2, 3].map(has_jobs), [false, true]);
-    }
 
     #[test]
     fn pool_is_at_least_a_quarter_used_and_has_a_third_of_a_place_idle() {
