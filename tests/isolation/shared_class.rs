@@ -112,7 +112,7 @@ pub fn check_retries_beside_many_quick_tasks(case: &mut Case) -> Verdict {
     };
 
     let tasks = case.run(&workload).remove(0);
-    require_delivery(&tasks, MAILING_TASKS as usize + 1_000)
+    require_delivery(&tasks, MAILING_TASKS as usize + 1_400)
 }
 
 /// Checks how long the retries of a tenant wait for those of another that is down.
@@ -130,6 +130,7 @@ pub fn check_retries_beside_a_down_tenant(case: &mut Case) -> Verdict {
     let down = Stream {
         tenant: Some(QUICK_TENANT + 1),
         batch: 500,
+        transit: case.pick(&[5, 20]),
         attempts: case.pick(&[3, 10]),
         fault: Some(Fault {
             failure: Failure::Status(case.pick(&[502, 503])),

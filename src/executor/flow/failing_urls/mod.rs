@@ -39,8 +39,8 @@ pub(super) struct FailingUrls {
     succeeded: u64,
     /// How many were in flight at the latest success, as far as the successes account for them.
     usual_in_flight: u64,
-    /// Until when a URL that has been taken for down may be overloaded instead.
-    doubted_until: Duration,
+    /// Until when last retries are spared, because a suspected URL has turned out to work.
+    mistaken_until: Duration,
     /// Until when no further URL is taken for down, because one has succeeded after a long run of rejections.
     busy_until: Duration,
 }
@@ -94,25 +94,29 @@ struct Suspicion {
     others_in_flight: u64,
     /// Whether the receiver had accepted more than that number.
     may_be_busy: bool,
-    /// Whether any jobs, of this node or of others, could have filled the receiver.
-    may_be_full: bool,
+    /// How many of them have not been rejected, and may thus have filled the receiver. So may other nodes.
+    unrejected: u64,
+    has_peers: bool,
     /// Whether another URL has succeeded shortly before, or since.
     is_another_healthy: bool,
 }
 
 impl Suspicion {
+    /// Returns whether the URL may yet turn out to be overloaded, although another is healthy.
+    fn is_in_doubt(&self, now: Duration) -> bool {
+        let may_be_full = self.unrejected > SPARE_DELIVERIES || self.has_peers;
+        self.is_another_healthy && may_be_full && now < self.since + DOUBTED_FOR
+    }
+
     fn verdict(&self, now: Duration) -> Verdict {
         let may_have_jobs = self.may_be_busy
             && self.in_flight > self.others_in_flight
             && now < self.since + PATIENCE
             && !bugs::on(Bug::BusyTenantTakenForDown);
-        let is_in_doubt = self.may_be_full
-            && now < self.since + DOUBTED_FOR
-            && !bugs::on(Bug::BusyTenantLosesRetries);
 
         if !self.is_another_healthy || may_have_jobs {
             Verdict::Overloaded
-        } else if is_in_doubt {
+        } else if self.is_in_doubt(now) && !bugs::on(Bug::BusyTenantLosesRetries) {
             Verdict::SeemsDown
         } else {
             Verdict::Down
@@ -139,6 +143,9 @@ impl FailingUrls {
 
     pub fn on_rejection(&mut self, rejection: Rejection, now: Duration) {
         self.forget_old(now);
+        for suspicion in self.urls.iter_mut().flat_map(|url| &mut url.suspicion) {
+            suspicion.unrejected -= u64::from(rejection.position.started <= suspicion.started);
+        }
 
         // Rejections return first, so the deliveries that this one has overtaken have been accepted.
         let overtaken = rejection.position.started.saturating_sub(self.ended);
@@ -149,7 +156,8 @@ impl FailingUrls {
             in_flight: self.started - self.ended,
             others_in_flight,
             may_be_busy: overtaken > others_in_flight,
-            may_be_full: overtaken > SPARE_DELIVERIES || rejection.has_peers,
+            unrejected: self.started - self.ended,
+            has_peers: rejection.has_peers,
             is_another_healthy: self
                 .last_success
                 .is_some_and(|(other, at)| other != rejection.url && now < at + TRUSTED_FOR),
@@ -195,8 +203,12 @@ impl FailingUrls {
                 if url.rejections >= BUSY_REJECTIONS && !bugs::on(Bug::CrowdedTenantTakenForDown) {
                     self.busy_until = now + DOUBTED_FOR;
                 }
-                if url.verdict >= Verdict::SeemsDown {
-                    self.doubted_until = now + DOUBTED_FOR;
+                if url
+                    .suspicion
+                    .as_ref()
+                    .is_some_and(|suspicion| suspicion.is_another_healthy)
+                {
+                    self.mistaken_until = now + DOUBTED_FOR;
                 }
                 *url = Url {
                     hash,
@@ -228,9 +240,6 @@ impl FailingUrls {
 
             url.verdict = verdict;
             gravest = gravest.max(Some(verdict));
-            if verdict == Verdict::SeemsDown {
-                self.doubted_until = self.doubted_until.max(suspicion.since + DOUBTED_FOR);
-            }
         }
         gravest
     }
@@ -249,7 +258,11 @@ impl FailingUrls {
 
     /// Returns whether attempts may have been wasted on an overloaded URL that was taken for down.
     pub fn may_be_mistaken(&self, now: Duration) -> bool {
-        now < self.doubted_until && !bugs::on(Bug::DoubtedTenantLosesLastRetries)
+        let mut suspicions = self.urls.iter().flat_map(|url| &url.suspicion);
+        let is_any_in_doubt = suspicions.any(|suspicion| suspicion.is_in_doubt(now));
+
+        (is_any_in_doubt || now < self.mistaken_until)
+            && !bugs::on(Bug::DoubtedTenantLosesLastRetries)
     }
 
     fn get_or_insert(&mut self, hash: u64) -> &mut Url {

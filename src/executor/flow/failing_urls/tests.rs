@@ -46,17 +46,22 @@ impl Class {
     /// Rejects `count` deliveries one after another, and returns the verdict on the URL.
     fn reject(&mut self, url: u64, count: u32, second: u64) -> Verdict {
         for _ in 0..count {
-            let rejection = Rejection {
-                url,
-                position: self.urls.on_start(),
-                is_throttled: self.is_throttled,
-                has_peers: self.has_peers,
-            };
-            self.urls.on_end(rejection.position);
-            self.urls.on_rejection(rejection, at(second));
-            self.urls.review(at(second));
+            let position = self.urls.on_start();
+            self.turn_away(url, position, second);
         }
         self.urls.get_or_insert(url).verdict
+    }
+
+    fn turn_away(&mut self, url: u64, position: Position, second: u64) {
+        let rejection = Rejection {
+            url,
+            position,
+            is_throttled: self.is_throttled,
+            has_peers: self.has_peers,
+        };
+        self.urls.on_end(position);
+        self.urls.on_rejection(rejection, at(second));
+        self.urls.review(at(second));
     }
 }
 
@@ -156,15 +161,19 @@ fn no_url_is_taken_for_down_for_30_seconds_after_one_has_ended_a_run_of_ten_reje
 }
 
 #[test]
-fn single_node_has_no_doubt_with_up_to_two_deliveries_in_flight() {
-    let verdict_beside = |deliveries| {
+fn single_node_has_no_doubt_once_all_but_two_deliveries_have_been_rejected() {
+    let verdict_after = |rejected| {
         let mut class = Class::with_healthy_url(false);
-        class.start(deliveries);
+        let overtaken = class.start(10);
         class.reject(DOWN, 20, 0);
+
+        for position in &overtaken[..rejected] {
+            class.turn_away(DOWN, *position, 0);
+        }
         class.reject(DOWN, 1, 10)
     };
 
-    assert_eq!([2, 3].map(verdict_beside), [Down, SeemsDown]);
+    assert_eq!([7, 8].map(verdict_after), [SeemsDown, Down]);
 }
 
 #[test]
