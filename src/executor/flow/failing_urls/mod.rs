@@ -94,8 +94,9 @@ struct Suspicion {
     others_in_flight: u64,
     /// Whether the receiver had accepted more than that number.
     may_be_busy: bool,
-    /// How many of them have not been rejected, and may thus have filled the receiver. So may other nodes.
+    /// How many of the deliveries that were in flight have not been rejected, and may have filled the receiver.
     unrejected: u64,
+    /// Whether other nodes may have filled it.
     has_peers: bool,
     /// Whether another URL has succeeded shortly before, or since.
     is_another_healthy: bool,
@@ -203,10 +204,8 @@ impl FailingUrls {
                 if url.rejections >= BUSY_REJECTIONS && !bugs::on(Bug::CrowdedTenantTakenForDown) {
                     self.busy_until = now + DOUBTED_FOR;
                 }
-                if url
-                    .suspicion
-                    .as_ref()
-                    .is_some_and(|suspicion| suspicion.is_another_healthy)
+                if let Some(suspicion) = &url.suspicion
+                    && suspicion.is_another_healthy
                 {
                     self.mistaken_until = now + DOUBTED_FOR;
                 }

@@ -114,7 +114,9 @@ fn three_unusual_deliveries_get_ten_seconds_to_show_that_a_url_is_only_busy() {
         let jobs = class.start(3);
         class.reject(DOWN, 20, 0);
 
-        jobs[..ended].iter().for_each(|job| class.urls.on_end(*job));
+        for job in &jobs[..ended] {
+            class.urls.on_end(*job);
+        }
         class.reject(DOWN, 1, second)
     };
 
@@ -131,12 +133,12 @@ fn deliveries_are_usual_only_as_far_as_successes_account_for_them() {
         let earlier = class.start(overlapping);
         class.start(10);
 
-        earlier.into_iter().for_each(|position| {
+        for position in earlier {
             class.finish(HEALTHY, position, 0, 0);
-        });
-        (0..100).for_each(|_| {
+        }
+        for _ in 0..100 {
             class.succeed(HEALTHY, 0, 0);
-        });
+        }
         class.reject(DOWN, 20, 0)
     };
 
