@@ -154,6 +154,8 @@ with_flow_control_bugs! {
     RetryLosesOrder = "retry-loses-order",
     /// Seeded bug: a lane's flow is not read from the store before a task joins it.
     LaneNotLoaded = "lane-not-loaded",
+    /// Seeded bug: `prepare` does not read the bucket that a task of a large path class joins.
+    BucketNotLoaded = "bucket-not-loaded",
     /// Seeded bug: a flow is evicted from memory before a checkpoint has written its changes.
     UnsavedFlowEvicted = "unsaved-flow-evicted",
     /// Seeded bug: the leader does not go back in a line for a flow that was evicted from memory.

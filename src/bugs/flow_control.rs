@@ -307,18 +307,30 @@ macro_rules! with_flow_control_bugs {
         SilentHostTakenForListenQueue = "silent-host-taken-for-listen-queue",
         /// Seeded bug: a node that gets little of a shared rate limit stops holding its tasks.
         StarvedNodeFloodsAgain = "starved-node-floods-again",
-        /// Seeded bug: a tenant counts as down while the slow jobs that fill its queue are still running.
-        BusyTenantTakenForDown = "busy-tenant-taken-for-down",
-        /// Seeded bug: a tenant is taken for down although another has shown that their receiver is overloaded.
-        CrowdedTenantTakenForDown = "crowded-tenant-taken-for-down",
-        /// Seeded bug: the retries of a tenant are no longer throttled as soon as it seems to be down.
-        BusyTenantLosesRetries = "busy-tenant-loses-retries",
-        /// Seeded bug: the last retries of a tenant count although it may have been taken for down by mistake.
-        DoubtedTenantLosesLastRetries = "doubted-tenant-loses-last-retries",
-        /// Seeded bug: one quick success makes the jobs that a tenant has accepted seem to be those of the others.
-        BurstTakenForUsualLoad = "burst-taken-for-usual-load",
-        /// Seeded bug: a further tenant that is down needs as many rejections under a throttle as without one.
-        ThrottleHidesDownTenant = "throttle-hides-down-tenant",
+        /// Seeded bug: one URL's backlog stands in front of the other URLs of its path class.
+        DominantUrlStaysInClass = "dominant-url-stays-in-class",
+        /// Seeded bug: the successes of its path class keep a failing URL from opening a breaker.
+        FailingUrlStaysInClass = "failing-url-stays-in-class",
+        /// Seeded bug: a healthy URL waits with the rest of its path class while those keep failing.
+        HealthyUrlStaysInClass = "healthy-url-stays-in-class",
+        /// Seeded bug: URLs that share their workers are controlled separately if each has a few tasks.
+        EveryBusyUrlSetApart = "every-busy-url-set-apart",
+        /// Seeded bug: a URL returns to its path class while it is still failing.
+        TroubledUrlRejoinsClass = "troubled-url-rejoins-class",
+        /// Seeded bug: the only URL of a path class loses its history when it gets busy.
+        OnlyUrlChangesScope = "only-url-changes-scope",
+        /// Seeded bug: the queued attempts of a URL that is set apart still hold up its path class.
+        UrlLeavesAttemptsBehind = "url-leaves-attempts-behind",
+        /// Seeded bug: the last retries of a node count although the bursts of other nodes have filled the queue.
+        LateBurstLosesLastRetries = "late-burst-loses-last-retries",
+        /// Seeded bug: URLs that keep failing stay in their path class if there are several of them.
+        ManyFailingUrlsStayInClass = "many-failing-urls-stay-in-class",
+        /// Seeded bug: a new URL waits with the failing ones of its path class, although others succeed.
+        NewUrlStaysInClass = "new-url-stays-in-class",
+        /// Seeded bug: a URL's backlog on disk stands in front of the other tasks of its path class.
+        UrlsShareWindow = "urls-share-window",
+        /// Seeded bug: the buckets of one backlog use up the attempts that their application may have triggered.
+        BucketsTakeAllCredit = "buckets-take-all-credit",
         /// Seeded bug: a successful first attempt puts rejected retries down to their tasks, although others succeed.
         QuickTasksReleaseSlowRetries = "quick-tasks-release-slow-retries",
         /// Seeded bug: retries may overflow a queue unnoticed as long as a few first attempts run beside them.
@@ -339,8 +351,6 @@ macro_rules! with_flow_control_bugs {
         FloodOfKeysIgnored = "flood-of-keys-ignored",
         /// Seeded bug: a flood of quick jobs on ordered keys is left to a rate limit.
         KeysAwaitRateLimit = "keys-await-rate-limit",
-        /// Seeded bug: the 503s of one URL throttle the healthy URLs of its path class.
-        DownTenantThrottlesOthers = "down-tenant-throttles-others",
         /// Seeded bug: a task that slow jobs have crowded out waits only for its short back-off.
         CrowdedTasksRetryAtOnce = "crowded-tasks-retry-at-once",
         /// Seeded bug: the rejections of a crowded receiver lengthen a task's back-off.

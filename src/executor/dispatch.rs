@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::context::{ExecutorContext, LOOKUP_BATCH_SIZE};
 use super::core::{Batch, Core, PlacementChoice};
 use super::flow::{AttemptRef, DeliveryPermit, FlowKey, TargetFeedback};
-use super::prepare::{Lookup, LookupRequest};
+use super::prepare::{Lookup, LookupRequest, SharedKeys};
 use super::prepared_attempt::PreparedAttempt;
 use super::slot::{AttemptSlot, PlacedAttempt, StartAttempt};
 use crate::model::{NodeId, Placement, Time};
@@ -34,13 +34,26 @@ impl ExecutorContext {
         // holds `AttemptSlot`s, whose `Drop` takes the same lock.
         let mut placed = Vec::new();
         let mut core = self.lock();
+        let now = self.clock.steady();
+
+        // All are counted first, so that even the first tasks of a burst can get the flow of their URL.
+        for prepared in found.iter().flatten() {
+            core.flows.count_due(&prepared.key, now);
+        }
+
+        let mut class_keys = SharedKeys::default();
         for found in found {
             match found {
                 Ok(prepared) if core.policy_generation != generation => {
                     let AttemptRef { id, at, .. } = prepared.reference;
                     core.hold_until(id, at);
                 }
-                Ok(prepared) => {
+                Ok(mut prepared) => {
+                    let PreparedAttempt { key, reference, .. } = &mut *prepared;
+                    reference.url = key.own_url();
+                    if let Some(class) = core.flows.route_due(key, now) {
+                        *key = class_keys.share(class);
+                    }
                     placed.extend(self.place_attempt(&mut core, (prepared, None), view.as_ref()));
                 }
                 Err(stale) => core.attempts.remove(stale.1.id),
@@ -166,6 +179,10 @@ impl ExecutorContext {
         for ((key, reference, _), cached) in taken.iter().zip(cached) {
             found.push(match cached.take() {
                 Some(mut prepared) => {
+                    // The attempt may have moved to the flow of its URL meanwhile.
+                    if !prepared.key.is_same_flow(key) {
+                        prepared.key = key.clone();
+                    }
                     prepared.reference = *reference;
                     Ok(prepared)
                 }

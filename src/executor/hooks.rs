@@ -162,7 +162,8 @@ impl ExecutorHooks for Executor {
     fn hold_of(&self, task: &Task, endpoint: Option<Arc<ActiveEndpoint>>) -> Option<DeliveryHold> {
         let key = flow_of_task(task, endpoint);
         let monotonic = self.context.clock.steady();
-        self.context.lock().flows.hold_of(&key, monotonic)
+        let flows = &self.context.lock().flows;
+        flows.hold_of(&flows.locate(key, task.seq, monotonic), monotonic)
     }
 
     fn holds(&self) -> Vec<DeliveryHold> {
@@ -183,6 +184,7 @@ impl ExecutorHooks for Executor {
     ) -> Option<TargetProblem> {
         let key = flow_of_task(task, endpoint);
         let monotonic = self.context.clock.steady();
-        self.context.lock().flows.target_problem(&key, monotonic)
+        let flows = &self.context.lock().flows;
+        flows.target_problem(&flows.current_flow(key, monotonic), monotonic)
     }
 }

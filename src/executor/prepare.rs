@@ -30,19 +30,28 @@ pub(super) type LookupRequest = (Option<Arc<FlowKey>>, AttemptRef);
 /// recalled. The caller must then release any concurrency permit that it holds.
 pub(super) type Lookup = Result<Box<PreparedAttempt>, Box<LookupRequest>>;
 
+/// The attempts of a backlog mostly belong to one flow, and then share its key.
+#[derive(Default)]
+pub(super) struct SharedKeys {
+    latest: Option<Arc<FlowKey>>,
+}
+
+impl SharedKeys {
+    pub fn share(&mut self, key: FlowKey) -> Arc<FlowKey> {
+        match &self.latest {
+            Some(shared) if shared.is_same_flow(&key) => shared.clone(),
+            _ => self.latest.insert(Arc::new(key)).clone(),
+        }
+    }
+}
+
 impl ExecutorContext {
     /// Reads the attempts from the replicated state and decodes their task definitions.
     pub fn prepare(&self, requests: Vec<LookupRequest>) -> Vec<Lookup> {
         let ids: Vec<AttemptId> = requests.iter().map(|(_, reference)| reference.id).collect();
         let found = (self.source.dispatch)(&ids);
         let mut found = found.into_iter();
-
-        // The attempts of a backlog mostly belong to one flow, and then share its key.
-        let mut latest: Option<Arc<FlowKey>> = None;
-        let mut share = |key: FlowKey| match &latest {
-            Some(shared) if shared.is_same_flow(&key) => shared.clone(),
-            _ => latest.insert(Arc::new(key)).clone(),
-        };
+        let mut shared_keys = SharedKeys::default();
 
         requests
             .into_iter()
@@ -52,7 +61,8 @@ impl ExecutorContext {
                     return Err(Box::new((key, reference)));
                 };
                 let mut spec = Spec::decode(&dispatch.spec);
-                let key = key.unwrap_or_else(|| share(flow_of_attempt(&dispatch, &spec)));
+                let key =
+                    key.unwrap_or_else(|| shared_keys.share(flow_of_attempt(&dispatch, &spec)));
 
                 // Decoded labels take more memory than the rest of a small task, and only the key needs them.
                 if let Ok(spec) = &mut spec {
@@ -125,13 +135,14 @@ fn start_deadline(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> Optio
         .min()
 }
 
+/// Returns the flow that an attempt joins if its URL is apart from its path class, or has no id.
 pub(super) fn flow_of_attempt(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> FlowKey {
     let spec = spec.as_ref().ok();
     let kind = attempt_kind(spec, dispatch.tries, dispatch.failures > 0);
     flow_key(&dispatch.key.app, dispatch.endpoint.clone(), spec, kind)
 }
 
-/// Returns the flow of a task's current or next attempt.
+/// Returns the same for a task's current or next attempt.
 pub(super) fn flow_of_task(task: &Task, endpoint: Option<Arc<ActiveEndpoint>>) -> FlowKey {
     let spec = Spec::decode(&task.spec).ok();
     let kind = attempt_kind(spec.as_ref(), task.tries, task.error.is_some());
@@ -156,10 +167,12 @@ fn flow_key(
     kind: AttemptKind,
 ) -> FlowKey {
     let mut example_url = None;
+    let mut id_hash = None;
     let target = match spec.map(|spec| &spec.target) {
         Some(Target::Http(http)) => {
             let url = NormalizedUrl::parse(&http.url);
             example_url = Some(url.as_str().into());
+            id_hash = url.id_hash();
             (url.origin().into(), url.path_class())
         }
         target => (target.and_then(target_of).unwrap_or_default().into(), 0),
@@ -182,7 +195,10 @@ fn flow_key(
 
     let mut key = FlowKey::new(sender, target, endpoint, kind);
     key.example_url = example_url;
-    key
+    match id_hash {
+        Some(id_hash) => key.for_url(id_hash),
+        None => key,
+    }
 }
 
 /// Returns the key that identifies a target: `scheme://host:port`, `handler:bean.method` or

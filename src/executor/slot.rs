@@ -25,7 +25,6 @@ pub(super) struct AttemptSlot {
     /// queue to another node without taking one.
     pub permit: Option<DeliveryPermit>,
     pub feedback: TargetFeedback,
-    url_hash: u64,
     /// Whether the attempt's tokio task has been polled.
     pub polled: bool,
     pub(super) started: bool,
@@ -46,7 +45,6 @@ impl AttemptSlot {
             choice,
             permit,
             feedback: TargetFeedback::NONE,
-            url_hash: prepared.url_hash(),
             polled: false,
             started: false,
             is_released: false,
@@ -90,7 +88,6 @@ impl AttemptSlot {
             core.attempts.mark_finished(self.id, monotonic);
         }
         if let Some(permit) = self.permit {
-            self.feedback.url_hash = self.url_hash;
             core.release_permit(&self.key, permit, self.feedback, (wall, monotonic));
         }
         // If the attempt's tokio task was dropped without ever being polled, the runtime has shut

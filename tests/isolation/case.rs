@@ -26,6 +26,8 @@ pub struct Case {
     rng: SplitMix64,
     /// Whether each run prints its requests per second.
     is_verbose: bool,
+    /// Whether every task gets a URL of its own in its path class. That replaces the keys of its stream.
+    pub has_unique_urls: bool,
     pub last_workload: Option<Workload>,
 }
 
@@ -35,6 +37,7 @@ impl Case {
             seed,
             rng: SplitMix64::new(seed),
             is_verbose,
+            has_unique_urls: false,
             last_workload: None,
         }
     }
@@ -76,7 +79,16 @@ impl Case {
         workload: &Workload,
         failovers: &[u64],
     ) -> Vec<Vec<TaskReport>> {
-        self.last_workload = Some(workload.clone());
+        let workload = self.last_workload.insert(workload.clone());
+        if self.has_unique_urls {
+            let mut first = 0;
+            for stream in &mut workload.streams {
+                stream.has_ids = true;
+                stream.keys = first..first + stream.task_count();
+                first = stream.keys.end;
+            }
+        }
+
         let reports = cluster::run(workload, failovers, self.seed);
         if self.is_verbose {
             for (index, tasks) in reports.iter().enumerate() {

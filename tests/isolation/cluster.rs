@@ -304,9 +304,13 @@ fn endpoint(stream: &Stream, policy: KeyPolicy) -> KeepMemo {
 fn submit(index: usize, stream: &Stream, task: u64) -> Submit {
     // Segments are hashed to few values, so it takes several to keep the path classes apart.
     let path = stream.path(task);
-    let tenant = stream.tenant.map(|id| format!("/{id}")).unwrap_or_default();
+    let mut url = format!("{}/a{path}/b{path}/c{path}", origin(stream));
+    if stream.has_ids {
+        url += &format!("/{:06}", stream.key(task));
+    }
+
     let http = Http {
-        url: format!("{}/a{path}/b{path}/c{path}{tenant}", origin(stream)),
+        url,
         timeout: Some(Span(stream.timeout)),
         ..Http::default()
     };

@@ -342,16 +342,14 @@ pub fn check_restart_during_a_mailing_without_retries(case: &mut Case) -> Verdic
 /// Sends a mailing of slow jobs to one tenant, while another of the same path class keeps succeeding.
 pub fn check_mailing_to_one_tenant(case: &mut Case) -> Verdict {
     let mailing = Stream {
-        tenant: Some(10_001),
+        has_ids: true,
         period: 10 * SECOND..10 * SECOND + 1,
         batch: 400,
         ..mailing_to_pool(20, 20, case.pick(&[2 * SECOND, 3 * SECOND]))
     };
     let other = Stream {
-        tenant: Some(10_002),
         paths: mailing.paths.clone(),
-        interval: SECOND,
-        ..Stream::healthy(SECOND..MINUTE)
+        ..Stream::of_tenant(1, SECOND..MINUTE)
     };
     let workload = Workload {
         nodes: case.pick(&[1, 3]),

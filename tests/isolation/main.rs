@@ -31,6 +31,7 @@ mod shared_class;
 mod shared_limits;
 mod slow_pool;
 mod slow_rejections;
+mod tenants;
 mod turns;
 mod workload;
 
@@ -94,14 +95,47 @@ fn failing_tasks_do_not_stop_their_path() {
 }
 
 #[test]
-fn tenants_that_are_down_do_not_throttle_their_path_class() {
-    check_seeds(5, neighbours::check_down_tenants);
+fn tenants_of_one_path_class_do_not_delay_each_other() {
+    check_seeds(20, neighbours::check_other_tenants);
 }
 
-/// In these seeds, a throttle starts before the last of three tenants is known to be down.
 #[test]
-fn throttle_does_not_hide_a_tenant_that_is_down() {
-    replay_seeds(&[52, 90, 291], neighbours::check_down_tenants);
+fn tenants_that_are_down_do_not_throttle_their_path_class() {
+    check_seeds(5, tenants::check_down_tenants);
+}
+
+#[test]
+fn new_tenants_get_past_those_that_are_down() {
+    check_seeds(3, tenants::check_new_tenants);
+}
+
+/// A node that takes attempts from a busy one must not treat each order as a new path either.
+#[test]
+fn urls_that_are_used_once_share_the_slots_of_their_class() {
+    check_seeds(3, |case| {
+        case.has_unique_urls = true;
+        long_jobs::check_unexpected_jobs(case)
+    });
+}
+
+#[test]
+fn outage_of_one_tenant_kills_few_of_its_tasks() {
+    check_seeds(3, tenants::check_outage_of_one_tenant);
+}
+
+#[test]
+fn tenant_does_not_wait_behind_a_backlog_on_disk() {
+    check_seeds(2, tenants::check_large_backlog);
+}
+
+#[test]
+fn tenants_take_turns_at_the_rate_of_their_endpoint() {
+    check_seeds(2, tenants::check_endpoint_rate);
+}
+
+#[test]
+fn backlog_of_different_urls_leaves_credit_for_other_paths() {
+    check_seeds(1, tenants::check_backlog_of_different_urls);
 }
 
 #[test]
@@ -112,12 +146,6 @@ fn retries_get_past_those_of_a_tenant_that_is_down() {
 #[test]
 fn quick_tasks_do_not_hide_the_overload_of_their_path_class() {
     check_seeds(4, shared_class::check_mailing_from_one_node);
-}
-
-/// In these seeds, the throttle ends too early, and the next burst rejects most tenants twenty times in a row.
-#[test]
-fn tenants_that_share_their_workers_are_not_taken_for_down() {
-    replay_seeds(&[58, 104], shared_class::check_mailing_from_one_node);
 }
 
 #[test]
@@ -602,7 +630,7 @@ fn restart_kills_few_tasks_with_a_single_attempt() {
 }
 
 #[test]
-fn busy_tenant_is_not_taken_for_down() {
+fn mailing_to_one_tenant_loses_no_tasks() {
     check_seeds(2, floods::check_mailing_to_one_tenant);
 }
 

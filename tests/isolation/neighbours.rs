@@ -12,6 +12,9 @@ const BUSY_PERIOD: u64 = 90 * SECOND;
 /// How long a healthy task may wait on a path where most tasks fail.
 const UNTRIED_WAIT_MAX: u64 = MINUTE;
 
+/// How long a node may take to find that a tenant differs from the rest of its path class.
+const TENANTS_TOLD_APART_WITHIN: u64 = 4 * SECOND;
+
 /// The narrowest scope that a neighbour shares with the healthy stream.
 #[derive(Clone, Copy, PartialEq)]
 enum Shared {
@@ -48,6 +51,24 @@ pub fn check_other_scopes(case: &mut Case) -> Verdict {
     }
 
     compare_runs(case, &alone, &together, allowed_delay(&together))
+}
+
+/// Adds neighbours whose URLs differ from those of the healthy tasks only in an id.
+pub fn check_other_tenants(case: &mut Case) -> Verdict {
+    let mut alone = healthy_workload(case);
+    alone.streams[0].has_ids = true;
+    alone.streams[0].keys = 0..case.pick(&[1, 1, 5, 99]);
+
+    let mut together = alone.clone();
+    for number in 1..=case.pick(&[1, 1, 2, 3]) {
+        together.streams.push(Stream {
+            has_ids: true,
+            ..neighbour(case, number, Shared::Path)
+        });
+    }
+
+    let allowed = allowed_delay(&together) + TENANTS_TOLD_APART_WITHIN;
+    compare_runs(case, &alone, &together, allowed)
 }
 
 /// Adds many paths or keys that all fail, so that they make up most of the scope around them.
@@ -166,40 +187,6 @@ pub fn check_same_scope(case: &mut Case) -> Verdict {
         UNTRIED_WAIT_MAX
     };
     compare_runs(case, &alone, &together, allowed)
-}
-
-/// Rejects the backlogs of a few tenants whose URLs differ from that of a healthy one only in an id.
-pub fn check_down_tenants(case: &mut Case) -> Verdict {
-    let healthy = Stream {
-        tenant: Some(10_000),
-        interval: case.pick(&[100, 500]),
-        latency: Latency::Fixed(case.pick(&[20, 500])),
-        attempts: 3,
-        ..Stream::healthy(SECOND..2 * MINUTE)
-    };
-    let alone = Workload {
-        nodes: case.pick(&[1, 3]),
-        streams: vec![healthy],
-        endpoint: None,
-        duration: 5 * MINUTE,
-    };
-
-    let mut together = alone.clone();
-    for tenant in 1..=case.pick(&[1, 1, 3]) {
-        together.streams.push(Stream {
-            tenant: Some(10_000 + tenant),
-            batch: case.pick(&[200, 500]),
-            fault: Some(Fault {
-                failure: Failure::Status(case.pick(&[502, 503])),
-                affects: Affected::All,
-                period: FOREVER,
-            }),
-            ..Stream::healthy(10 * SECOND..11 * SECOND)
-        });
-    }
-
-    // The breaker opens before the first healthy task has shown that the others are worth trying.
-    compare_runs(case, &alone, &together, 5 * SECOND)
 }
 
 /// Lets some tasks of a path fail for so long that their held retries outnumber the attempts that the

@@ -1,4 +1,4 @@
-//! Mailings of slow jobs that share their path class, and thus one throttle, with quick tasks.
+//! Mailings of slow jobs that share their path class with quick tasks.
 
 use horolog::model::Stage;
 
@@ -9,7 +9,7 @@ use crate::full_queue::count;
 use crate::workload::*;
 
 const MAILING_TASKS: u64 = 600;
-const QUICK_TENANT: u64 = 10_000;
+const QUICK_TENANT: u64 = 100;
 
 /// A mailing to tenants that share 20 workers, beside a tenant whose tasks need none of them.
 struct Mailing {
@@ -26,7 +26,8 @@ impl Mailing {
         for index in 0..self.tenants {
             let start = 10 * SECOND + case.below(300);
             let mut stream = Stream {
-                tenant: Some(QUICK_TENANT + 1 + index),
+                has_ids: true,
+                keys: index..index + 1,
                 period: start..start + 1,
                 batch: MAILING_TASKS / self.tenants,
                 ..mailing_to_pool(20, 20, self.latency)
@@ -37,9 +38,8 @@ impl Mailing {
             streams.push(stream);
         }
         streams.push(Stream {
-            tenant: Some(QUICK_TENANT),
             interval: self.interval,
-            ..Stream::healthy(SECOND..2 * MINUTE)
+            ..Stream::of_tenant(QUICK_TENANT, SECOND..2 * MINUTE)
         });
 
         let reports = case.run(&Workload {
@@ -118,17 +118,15 @@ pub fn check_retries_beside_many_quick_tasks(case: &mut Case) -> Verdict {
 /// Checks how long the retries of a tenant wait for those of another that is down.
 pub fn check_retries_beside_a_down_tenant(case: &mut Case) -> Verdict {
     let unlucky = Stream {
-        tenant: Some(QUICK_TENANT),
         interval: 100,
         fault: Some(Fault {
             failure: Failure::Status(500),
             affects: Affected::Requests(5),
             period: FOREVER,
         }),
-        ..Stream::healthy(SECOND..2 * MINUTE)
+        ..Stream::of_tenant(0, SECOND..2 * MINUTE)
     };
     let down = Stream {
-        tenant: Some(QUICK_TENANT + 1),
         batch: 500,
         transit: case.pick(&[5, 20]),
         attempts: case.pick(&[3, 10]),
@@ -137,7 +135,7 @@ pub fn check_retries_beside_a_down_tenant(case: &mut Case) -> Verdict {
             affects: Affected::All,
             period: FOREVER,
         }),
-        ..Stream::healthy(10 * SECOND..11 * SECOND)
+        ..Stream::of_tenant(1, 10 * SECOND..11 * SECOND)
     };
     let workload = Workload {
         nodes: case.pick(&[1, 3]),
@@ -150,12 +148,10 @@ pub fn check_retries_beside_a_down_tenant(case: &mut Case) -> Verdict {
     let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
     require!(lost == 0, "{lost} tasks were lost");
 
-    // A node of a cluster first waits to see whether the other tenant is only busy.
-    let allowed = if workload.nodes == 1 { 10 } else { 40 } * SECOND;
     let waits = tasks
         .iter()
         .filter_map(|task| Some(task.requests.get(1)?.start - task.due));
     let wait = waits.max().unwrap();
-    require!(wait <= allowed, "a first retry came after {wait} ms");
+    require!(wait <= 5 * SECOND, "a first retry came after {wait} ms");
     Ok(())
 }

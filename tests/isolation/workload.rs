@@ -39,8 +39,8 @@ pub struct Stream {
     pub host: u64,
     /// The tasks use these paths in turn.
     pub paths: Range<u64>,
-    /// An id at the end of the path, which does not change its class.
-    pub tenant: Option<u64>,
+    /// Whether the task's key is also an id at the end of its path, which does not change the class.
+    pub has_ids: bool,
     /// The tasks use these keys in turn.
     pub keys: Range<u64>,
     pub period: Range<u64>,
@@ -71,7 +71,7 @@ impl Stream {
             app: 0,
             host: 0,
             paths: 0..1,
-            tenant: None,
+            has_ids: false,
             keys: 0..1,
             period,
             interval: SECOND,
@@ -86,6 +86,15 @@ impl Stream {
             keeps_alive: true,
             capacity: None,
             fault: None,
+        }
+    }
+
+    /// Returns the same, for one tenant of a path class.
+    pub fn of_tenant(tenant: u64, period: Range<u64>) -> Stream {
+        Stream {
+            has_ids: true,
+            keys: tenant..tenant + 1,
+            ..Stream::healthy(period)
         }
     }
 

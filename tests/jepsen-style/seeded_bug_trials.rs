@@ -91,6 +91,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::OwnerNotAsked => &[STATE_MACHINE, NO_FAULTS],
         Bug::ReindexSkipped | Bug::RetryLosesOrder | Bug::LimitPerNode => &[SIMULATED],
         Bug::LaneNotLoaded
+        | Bug::BucketNotLoaded
         | Bug::UnsavedFlowEvicted
         | Bug::EvictedFlowForgotten
         | Bug::FlowHeadStale
@@ -163,6 +164,13 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RetriesTakeAllSlots
         | Bug::RetriesStayOnNode
         | Bug::RetriesFillWindow
+        | Bug::NewUrlStaysInClass
+        | Bug::LateBurstLosesLastRetries
+        | Bug::UrlLeavesAttemptsBehind
+        | Bug::DominantUrlStaysInClass
+        | Bug::HealthyUrlStaysInClass
+        | Bug::UrlsShareWindow
+        | Bug::BucketsTakeAllCredit
         | Bug::RareSuccessesIgnored
         | Bug::EarlierSuccessesIgnored
         | Bug::FirstAttemptsStayThrottled
@@ -240,14 +248,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::TakeoverCostsAttempts
         | Bug::CrowdingLingers
         | Bug::RestartKillsSingleAttempts
-        | Bug::BusyTenantTakenForDown
-        | Bug::CrowdedTenantTakenForDown
-        | Bug::BusyTenantLosesRetries
-        | Bug::DoubtedTenantLosesLastRetries
-        | Bug::BurstTakenForUsualLoad
-        | Bug::ThrottleHidesDownTenant
         | Bug::QuickTasksReleaseSlowRetries
-        | Bug::FirstAttemptsHideOverflow
         | Bug::SingleNodeAwaitsPeers
         | Bug::StarvedNodeFloodsAgain
         | Bug::FullListenQueueCostsAttempts
@@ -310,7 +311,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FloodResumesAfterTrial
         | Bug::FloodOfKeysIgnored
         | Bug::KeysAwaitRateLimit
-        | Bug::DownTenantThrottlesOthers
         | Bug::CrowdedTasksRetryAtOnce
         | Bug::CrowdingAdvancesBackoff
         | Bug::SingleAttemptsAwaitSecondFlood
@@ -354,7 +354,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::OutageStartsTrial | Bug::ShortBacklogGetsTrial => {
             &[Tests("executor::flow::controller::trial_schedule")]
         }
-        Bug::QuotaFloodedDuringTrial => &[Tests("executor::flow::controller::queue_bound")],
+        Bug::QuotaFloodedDuringTrial | Bug::FirstAttemptsHideOverflow => {
+            &[Tests("executor::flow::controller::queue_bound")]
+        }
         Bug::TenantsLeaveShortGap => &[Tests("executor::flow::turns")],
         Bug::JointRateStartsTooEarly
         | Bug::JointRateIgnoresLoss
@@ -363,6 +365,11 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::JointRateHoldsUnrejectedTenant => {
             &[Tests("executor::flow::controller::throttle::sharing")]
         }
+        Bug::FailingUrlStaysInClass
+        | Bug::ManyFailingUrlsStayInClass
+        | Bug::EveryBusyUrlSetApart
+        | Bug::TroubledUrlRejoinsClass
+        | Bug::OnlyUrlChangesScope => &[Tests("executor::flow::tests::tenants")],
         Bug::RejectedBurstGoesFirst => &[Tests("executor::flow::tests::shared_throttles")],
         Bug::TrialIgnoresSlowErrors => &[Tests("executor::flow::controller::rate_trial")],
         Bug::BurstTakenForPool => &[Tests("executor::flow::controller::throttle::judgement")],

@@ -45,7 +45,13 @@ const PLACEMENTS: [&str; 5] = ["owner", "round_robin", "random", "hash", "leader
 
 fn task(app: &str, id: &str, due_ms: u64, script: &str) -> Value {
     let sum: usize = id.bytes().map(usize::from).sum();
-    let mut task = basic_task(app, id, due_ms, script);
+    // Two thirds of the URLs end in the id of a tenant, so that they reach the buckets of their path class.
+    let path = match sum % 3 {
+        0 => script.to_owned(),
+        _ => format!("{script}/{}", 10_000 + sum % 7),
+    };
+
+    let mut task = basic_task(app, id, due_ms, &path);
     if let Some(placement) = PLACEMENTS.get(sum % (2 * PLACEMENTS.len())) {
         task["placement"] = json!(placement);
     }

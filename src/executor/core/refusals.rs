@@ -47,11 +47,11 @@ pub struct Refusals {
 impl Refusals {
     /// Returns whether this node's latest request on the flow's path has failed.
     pub fn is_suspected(&self, key: &FlowKey) -> bool {
-        self.by_path.contains_key(&key.path())
+        self.by_path.contains_key(&key.class())
     }
 
     pub fn is_refused(&self, key: &FlowKey) -> bool {
-        let suspicion = self.by_path.get(&key.path());
+        let suspicion = self.by_path.get(&key.class());
         suspicion.is_some_and(|suspicion| suspicion.is_refused) && !bugs::on(Bug::RefusalUnnoticed)
     }
 
@@ -59,14 +59,14 @@ impl Refusals {
     pub fn is_certain(&self, key: &FlowKey, now: Duration) -> bool {
         let confirmed_at = self
             .by_path
-            .get(&key.path())
+            .get(&key.class())
             .and_then(|suspicion| suspicion.confirmed_at);
         self.is_refused(key) && confirmed_at.is_some_and(|at| now < at + CERTAIN_FOR)
     }
 
     /// Returns whether this attempt should find out if this node is still refused.
     pub fn take_recheck(&mut self, key: &FlowKey, now: Duration) -> bool {
-        let Some(suspicion) = self.by_path.get_mut(&key.path()) else {
+        let Some(suspicion) = self.by_path.get_mut(&key.class()) else {
             return false;
         };
         let is_due = match key.kind() {
@@ -84,23 +84,26 @@ impl Refusals {
     /// Records the result of a request from this node.
     pub fn record_here(&mut self, key: &FlowKey, error: Option<&Arc<str>>, now: Duration) {
         let Some(error) = error else {
-            self.by_path.remove(&key.path());
+            self.by_path.remove(&key.class());
             return;
         };
         if self.by_path.len() >= PATHS_MAX && !self.is_suspected(key) {
             return;
         }
 
-        let suspicion = self.by_path.entry(key.path()).or_insert_with(|| Suspicion {
-            key: key.clone(),
-            failures: 0,
-            last_error: error.clone(),
-            successes_elsewhere: 0,
-            is_refused: false,
-            confirmed_at: None,
-            next_recheck: now,
-            last_result: now,
-        });
+        let suspicion = self
+            .by_path
+            .entry(key.class())
+            .or_insert_with(|| Suspicion {
+                key: key.clone(),
+                failures: 0,
+                last_error: error.clone(),
+                successes_elsewhere: 0,
+                is_refused: false,
+                confirmed_at: None,
+                next_recheck: now,
+                last_result: now,
+            });
         suspicion.failures = suspicion.failures.saturating_add(1);
         suspicion.last_error = error.clone();
         suspicion.last_result = now;
@@ -110,7 +113,7 @@ impl Refusals {
 
     /// Records the result of a request that another node has sent for this one.
     pub fn record_elsewhere(&mut self, key: &FlowKey, succeeded: bool, now: Duration) {
-        let Some(suspicion) = self.by_path.get_mut(&key.path()) else {
+        let Some(suspicion) = self.by_path.get_mut(&key.class()) else {
             return;
         };
         suspicion.last_result = now;

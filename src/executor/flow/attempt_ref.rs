@@ -1,5 +1,6 @@
 //! The entries of a flow's queue.
 
+use super::ScopeId;
 use crate::executor::AttemptId;
 use crate::model::Time;
 
@@ -24,6 +25,8 @@ pub(in crate::executor) struct AttemptRef {
     pub overdue: bool,
     /// Whether the attempt may be offloaded to another node when this one is overloaded.
     pub offloadable: bool,
+    /// The scope of its URL if that has an id, even if the attempt waits with the rest of its path class.
+    pub url: Option<ScopeId>,
 }
 
 impl AttemptRef {
@@ -39,6 +42,7 @@ impl AttemptRef {
             expires_at: None,
             overdue: false,
             offloadable: false,
+            url: None,
         }
     }
 }

@@ -104,12 +104,12 @@ impl Flows {
             return false;
         }
 
-        let is_beside_burst =
-            now < origin.flooded_until && narrowest.controller.backlog_since().is_none();
+        // A path that rejects its whole burst is probably down, unless other nodes have filled its queue.
+        let may_be_working = narrowest.controller.backlog_since().is_none()
+            || (self.gates.has_peers && !bugs::on(Bug::LateBurstLosesLastRetries));
+        let is_beside_burst = now < origin.flooded_until && may_be_working;
         let may_die_of_burst = key.kind == AttemptKind::LastRetry
-            && (is_beside_burst
-                || narrowest.controller.is_serving_burst()
-                || narrowest.failing_urls.may_be_mistaken(now));
+            && (is_beside_burst || narrowest.controller.is_serving_burst());
         let is_crowded = now < origin.crowded_until
             || may_die_of_burst
             || origin.may_have_full_listen_queue(feedback, now);

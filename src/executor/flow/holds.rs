@@ -288,23 +288,13 @@ impl Flows {
             ),
         };
 
-        let mut remedy = remedy.to_owned();
-        let is_controller = matches!(gate.kind, GateKind::Breaker(_) | GateKind::Throttle);
-        if is_controller
-            && gate.scope == key.path()
-            && key.key.is_none()
-            && key.example_url.is_some()
-        {
-            remedy += " This covers all URLs that differ only in ids; an endpoint's per_key keeps tenants apart.";
-        }
-
         DeliveryHold {
             target: key.target.to_string(),
             scope: scope_name(gate, key).into(),
             subject: subject(gate, key),
             cause: cause_name(gate, key).into(),
             evidence,
-            remedy,
+            remedy: remedy.to_owned(),
             queued: queued as u64,
         }
     }

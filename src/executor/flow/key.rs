@@ -17,9 +17,14 @@ pub struct FlowHash(u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ScopeId(pub(super) u64);
 
-/// A flow's scopes are its key if it has one, its path class, its application or endpoint on that
-/// origin, and the origin.
+/// A flow's scopes are its key if it has one, its path, its application or endpoint on that origin, and
+/// the origin. Its *path* is a path class, or a URL that has been set apart from one (`tenants/`).
 pub(super) const SCOPES_MAX: usize = 4;
+
+/// A path segment of this length may be a secret.
+const TOKEN_CHARS_MIN: usize = 20;
+/// A message about one URL shows the last quarter of an id that is not a plain number, up to this length.
+const SHOWN_CHARS_MAX: usize = 4;
 
 /// Which of its task's attempts this is. Each kind has a flow of its own, so that held retries never
 /// stand in front of first attempts.
@@ -33,6 +38,13 @@ pub enum AttemptKind {
 }
 
 impl AttemptKind {
+    pub(super) const ALL: [AttemptKind; 4] = [
+        AttemptKind::First,
+        AttemptKind::Only,
+        AttemptKind::Retry,
+        AttemptKind::LastRetry,
+    ];
+
     pub fn is_retry(self) -> bool {
         matches!(self, AttemptKind::Retry | AttemptKind::LastRetry)
     }
@@ -150,9 +162,21 @@ pub struct FlowKey {
     pub(super) kind: AttemptKind,
     pub(super) hash: FlowHash,
     scopes: [ScopeId; SCOPES_MAX],
+    class: ScopeId,
     /// The scopes of the configured limits, which span paths. Only for an endpoint with limits.
     pub(super) limited_endpoint: Option<ScopeId>,
     pub(super) limited_key: Option<ScopeId>,
+}
+
+fn mix(number: u64, seed: u64) -> u64 {
+    xxh3_64_with_seed(&number.to_le_bytes(), seed)
+}
+
+impl FlowHash {
+    fn new(narrowest: u64, endpoint: Option<&ActiveEndpoint>, kind: AttemptKind) -> FlowHash {
+        let version = endpoint.map_or(0, |endpoint| endpoint.version);
+        FlowHash(mix(kind as u64, mix(version, narrowest)))
+    }
 }
 
 impl FlowKey {
@@ -164,7 +188,6 @@ impl FlowKey {
         kind: AttemptKind,
     ) -> FlowKey {
         let hash = |text: &str, seed: u64| xxh3_64_with_seed(text.as_bytes(), seed);
-        let mix = |number: u64, seed: u64| xxh3_64_with_seed(&number.to_le_bytes(), seed);
         let (endpoint, key) = endpoint.unzip();
         let key = key.flatten();
         let policy = endpoint.as_ref().map(|endpoint| &endpoint.policy);
@@ -183,20 +206,52 @@ impl FlowKey {
         );
         let path = mix(path_class, sender);
         let narrowest = mix(of_key.unwrap_or(0), path);
-        let version = endpoint.as_ref().map_or(0, |endpoint| endpoint.version);
 
         FlowKey {
             app,
             target,
             example_url: None,
+            hash: FlowHash::new(narrowest, endpoint.as_deref(), kind),
             endpoint,
             key: key.map(Arc::from),
             kind,
-            hash: FlowHash(mix(kind as u64, mix(version, narrowest))),
+            class: ScopeId(path),
             scopes: [narrowest, path, sender, origin].map(ScopeId),
             limited_endpoint: of_endpoint.filter(|_| is_limited).map(ScopeId),
             limited_key: of_key.filter(|_| is_limited).map(ScopeId),
         }
+    }
+
+    /// Narrows the flow to the URL with this [`id_hash`](crate::model::NormalizedUrl::id_hash), unless an
+    /// endpoint's key tells its tasks apart.
+    pub fn for_url(self, id_hash: u64) -> FlowKey {
+        if self.key.is_some() {
+            return self;
+        }
+
+        let url = mix(id_hash, self.class.0);
+        self.with_path(url)
+    }
+
+    /// The inverse of [`FlowKey::for_url`].
+    pub(super) fn for_class(&self) -> FlowKey {
+        self.clone().with_path(self.class.0)
+    }
+
+    /// Returns the flow of the same tasks for another kind of attempt.
+    pub(super) fn with_kind(&self, kind: AttemptKind) -> FlowKey {
+        FlowKey {
+            kind,
+            hash: FlowHash::new(self.scopes[0].0, self.endpoint.as_deref(), kind),
+            ..self.clone()
+        }
+    }
+
+    fn with_path(mut self, path: u64) -> FlowKey {
+        let narrowest = mix(0, path);
+        self.scopes[..2].copy_from_slice(&[narrowest, path].map(ScopeId));
+        self.hash = FlowHash::new(narrowest, self.endpoint.as_deref(), self.kind);
+        self
     }
 
     /// Unlike `==`, ignores the example URL.
@@ -210,8 +265,17 @@ impl FlowKey {
         &self.scopes[usize::from(!has_key)..]
     }
 
-    pub fn path(&self) -> ScopeId {
+    pub(super) fn path(&self) -> ScopeId {
         self.scopes[1]
+    }
+
+    pub fn class(&self) -> ScopeId {
+        self.class
+    }
+
+    /// Returns the flow's path if that is a single URL.
+    pub fn own_url(&self) -> Option<ScopeId> {
+        (self.path() != self.class).then_some(self.path())
     }
 
     /// Returns the scope of the flow's endpoint, or else of its application on the origin.
@@ -223,25 +287,37 @@ impl FlowKey {
         self.scopes[3]
     }
 
-    /// Returns a URL of the path class for messages, without the segments that could be ids or tokens.
+    /// Returns the flow's path for messages.
     pub fn display_url(&self) -> String {
-        const TOKEN_CHARS_MIN: usize = 20;
         let path = self
             .example_url
             .as_deref()
             .and_then(|url| url.strip_prefix(&*self.target));
-        let segments = path.unwrap_or_default().split('/').map(|segment| {
-            let is_word = segment
-                .bytes()
-                .all(|byte| matches!(byte, b'a'..=b'z' | b'-' | b'_'));
-            // An id would point at one tenant, who may not be the one that fails.
-            if is_word || (!looks_like_id(segment) && segment.len() < TOKEN_CHARS_MIN) {
-                segment
-            } else {
-                "*"
-            }
-        });
-        format!("{}{}", self.target, Vec::from_iter(segments).join("/"))
+        let segments = path.unwrap_or_default().split('/');
+        let shown = Vec::from_iter(segments.map(|segment| self.display_segment(segment)));
+        format!("{}{}", self.target, shown.join("/"))
+    }
+
+    /// Hides what could be an id, a token or an address. In a class, an id would point at a tenant who may
+    /// not be the one that fails. A single URL shows enough of it to find the tenant.
+    fn display_segment(&self, segment: &str) -> String {
+        let is_word = segment
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'-' | b'_'));
+        let is_short = segment.len() < TOKEN_CHARS_MIN;
+        if is_word || (is_short && !looks_like_id(segment)) {
+            return segment.to_owned();
+        }
+
+        if self.own_url().is_none() || segment.contains('@') {
+            "*".to_owned()
+        } else if is_short && segment.bytes().all(|byte| byte.is_ascii_digit()) {
+            segment.to_owned()
+        } else {
+            let shown = SHOWN_CHARS_MAX.min(segment.len() / 4);
+            let end = segment.get(segment.len() - shown..);
+            format!("*{}", end.unwrap_or_default())
+        }
     }
 
     pub fn kind(&self) -> AttemptKind {

@@ -1,5 +1,5 @@
 //! Flow control for deliveries: queues, limits, circuit breakers and fair queueing. Here a *flow*
-//! is the queue of due attempts with the same application, origin, path class, endpoint, key and
+//! is the queue of due attempts with the same application, origin, path, endpoint, key and
 //! kind of attempt. A *permit* allows one delivery to run, and each node has a fixed number of them.
 //!
 //! ```text
@@ -10,6 +10,7 @@
 //!   line at the first closed one, and costs nothing until that gate wakes it.
 //! * What a node learns about receivers is kept by one kind of controller, which every key, path,
 //!   application and origin has (`controller/`).
+//! * URLs that differ only in ids count as one path, unless one of them stands out (`tenants/`).
 //! * Applications are served round-robin, one delivery each. An application with 100,000 due tasks
 //!   delays another by one delivery, not by its whole queue.
 //! * An attempt that another node delivers for this one (outbound) counts against the gates here,
@@ -25,7 +26,6 @@ mod connection_gate;
 mod controller;
 mod crowd;
 mod drops;
-mod failing_urls;
 mod gates;
 mod handover;
 mod handover_gates;
@@ -45,6 +45,7 @@ mod slot_gates;
 mod slots;
 mod status;
 mod target_feedback;
+mod tenants;
 mod trials;
 mod turn_gates;
 mod turns;
@@ -57,6 +58,7 @@ use crate::model::{Seq, Time};
 use controller::Throttle;
 use gates::Gates;
 use key::GateId;
+use tenants::Tenants;
 
 pub(super) use attempt_ref::AttemptRef;
 pub use controller::{BreakerSettings, BreakerState};
@@ -132,6 +134,7 @@ pub(super) struct Flows {
     /// The applications that have ready flows, in round-robin order.
     ring: VecDeque<App>,
     gates: Gates,
+    tenants: Tenants,
     /// The flows in line at each gate.
     waiters: BTreeMap<GateId, VecDeque<FlowHash>>,
     /// When gates that are closed for a time open again, on the monotonic clock.
@@ -162,6 +165,7 @@ impl Flows {
             apps: BTreeMap::new(),
             ring: VecDeque::new(),
             gates: Gates::default(),
+            tenants: Tenants::default(),
             waiters: BTreeMap::new(),
             timers: BTreeSet::new(),
             has_earlier_timer: false,

@@ -77,7 +77,7 @@ impl Flows {
         self.on_queued(key, reference);
     }
 
-    fn on_queued(&mut self, key: &FlowKey, reference: AttemptRef) {
+    pub(super) fn on_queued(&mut self, key: &FlowKey, reference: AttemptRef) {
         let flow = self.flow(key);
         flow.first_deadline = flow
             .first_deadline
@@ -154,11 +154,17 @@ impl Flows {
             .min()
     }
 
-    /// Returns whether this queue may have dropped the attempt at `position` from memory.
+    /// Returns whether this queue, or that of its URL's class, may have dropped the attempt at `position`
+    /// from memory.
     pub fn has_spilled(&self, key: &FlowKey, position: DuePosition) -> bool {
-        let app = self.apps.get(&key.app).and_then(|app| app.spilled);
-        let flow = self.flows.get(&key.hash).and_then(|flow| flow.spilled);
-        app.into_iter().chain(flow).any(|first| first <= position)
+        let of_flow = |hash| self.flows.get(&hash).and_then(|flow| flow.spilled);
+        let of_class = key.own_url().and_then(|_| of_flow(key.for_class().hash));
+        let of_app = self.apps.get(&key.app).and_then(|app| app.spilled);
+
+        [of_flow(key.hash), of_class, of_app]
+            .into_iter()
+            .flatten()
+            .any(|first| first <= position)
     }
 
     /// Sets the paused applications, and returns those that were resumed. Their flows stay idle until

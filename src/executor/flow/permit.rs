@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::controller::{Admission, BACKLOG_MIN};
 use super::gates::{Circumstances, DYNAMIC_THRESHOLD, Gate, GatePass};
 use super::handover::Grant;
-use super::key::GateKind;
+use super::key::{GateKind, ScopeId};
 use super::ordered_keys::suggests_backlog;
 use super::slots::HEADROOM_DIVISOR;
 use super::trials::Occupancy;
@@ -18,6 +18,8 @@ pub struct DeliveryPermit {
     pass: GatePass,
     /// The task that is delivered.
     seq: u64,
+    /// See [`AttemptRef::url`].
+    url: Option<ScopeId>,
     /// When the attempt was due.
     due: Time,
     bytes: usize,
@@ -143,6 +145,10 @@ impl Flows {
         }
 
         let signal = feedback.signal();
+        if let Some(url) = permit.url {
+            self.on_url_result(key, url, signal, now.1);
+        }
+
         let lateness = || now.0.since(permit.due).std().saturating_sub(feedback.took);
         let waiting = if key.is_ordered() && suggests_backlog(lateness()) {
             BACKLOG_MIN
@@ -232,6 +238,7 @@ impl Flows {
             grant,
             occupancy,
             seq: reference.id.0.0,
+            url: reference.url,
             due: reference.at,
             bytes: reference.bytes,
             kind: PermitKind::Local,

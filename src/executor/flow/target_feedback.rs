@@ -58,8 +58,6 @@ pub(in crate::executor) struct TargetFeedback {
     /// The HTTP status, or 0 if it is not known.
     pub status: u16,
     pub connection: ConnectionAge,
-    /// Tells the URLs of one path class apart.
-    pub url_hash: u64,
 }
 
 impl TargetFeedback {
@@ -82,7 +80,6 @@ impl TargetFeedback {
             timed_out: false,
             status: 0,
             connection: ConnectionAge::Unknown,
-            url_hash: 0,
         }
     }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 use super::route::Routing;
 use crate::executor::context::ExecutorContext;
 use crate::executor::core::PlacementChoice;
-use crate::executor::flow::{AttemptKind, AttemptRef};
+use crate::executor::flow::{AttemptKind, AttemptRef, FlowKey};
 use crate::executor::slot::AttemptSlot;
 use crate::model::{LogEvent, Time, Wait};
 use crate::raft::{AttemptRejection, RemoteAttempt, RemoteOutcome};
@@ -37,13 +37,19 @@ impl ExecutorContext {
         let released_at = attempt.at.max(self.clock.wall());
         let reference = AttemptRef::new((attempt.seq, attempt.fence), attempt.at, released_at);
         let found = self.prepare(vec![(None, reference)]).pop();
-        let Some(Ok(prepared)) = found else {
+        let Some(Ok(mut prepared)) = found else {
             return Err(AttemptRejection::Stale);
         };
         if !self.can_execute(&prepared) {
             let name = prepared.handler().unwrap_or_default().to_owned();
             return Err(AttemptRejection::NoHandler { name });
         }
+        if prepared.key.own_url().is_some() {
+            let key = FlowKey::clone(&prepared.key);
+            let now = self.clock.steady();
+            prepared.key = Arc::new(self.lock().flows.current_flow(key, now));
+        }
+
         let routing = self.routing(&prepared);
         let has_alternatives = routing == Routing::AnyNode && self.may_rotate(&prepared, routing);
         let permit = {

@@ -57,7 +57,7 @@ impl Level {
     /// removes the cap on flows.
     pub const WORK_ITEMS: Level = Level(15);
     /// Keeps the retries of deliveries in flows of their own, and adds an application's settings.
-    /// The rejections of a crowded receiver cost no attempt.
+    /// Spreads large path classes over buckets. The rejections of a crowded receiver cost no attempt.
     pub const ISOLATION: Level = Level(16);
     /// The highest level that this version supports.
     pub const NEWEST: Level = Level::ISOLATION;

@@ -137,6 +137,14 @@ impl NormalizedUrl {
                 xxh3_64_with_seed(&shape, class)
             })
     }
+
+    /// Returns a hash that tells the URL from the others of its path class, if its path has an id.
+    pub fn id_hash(&self) -> Option<u64> {
+        let mut segments = self.text[self.origin_length..].split('/');
+        segments
+            .any(looks_like_id)
+            .then(|| xxh3_64(self.text.as_bytes()))
+    }
 }
 
 /// Decodes the percent-encoded byte at the start of `bytes`, if there is one.

@@ -72,7 +72,7 @@ impl State {
             self.table.flows.remove_cap(now);
             self.table.is_catalog_new = true;
         }
-        self.table.flows.has_retry_lanes = self.core.level >= Level::ISOLATION;
+        self.table.flows.has_isolation = self.core.level >= Level::ISOLATION;
         self.table.evict_flows(now);
     }
 

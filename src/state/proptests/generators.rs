@@ -242,7 +242,12 @@ pub(super) fn spec(key: &Key, variant: u8) -> Spec {
     Spec {
         target: match variant {
             QUEUED => Target::Queue(work),
-            _ => spec.target.clone(),
+            _ if key.id.len() == 1 => spec.target.clone(),
+            // URLs with ids reach the buckets of their path class.
+            _ => Target::Http(Http {
+                url: format!("http://shop.example/hook/1000{}", variant % 2),
+                ..Http::default()
+            }),
         },
         accept_timeout: Some(Span(400)),
         labels: [("how".to_string(), variant.to_string())].into(),

@@ -90,7 +90,7 @@ impl State {
         state.table.flows = FlowTable::open(meta.flows, summary, &state.memos, has_flows);
         state.table.prefetch_all_flows()?;
         state.table.has_work_items = state.core.level >= Level::WORK_ITEMS;
-        state.table.flows.has_retry_lanes = state.core.level >= Level::ISOLATION;
+        state.table.flows.has_isolation = state.core.level >= Level::ISOLATION;
         state.hashes = meta.hashes.into();
         if bugs::on(Bug::WheelNotRebuilt) {
             state.table.horizon = Some((Time(u64::MAX), Seq(u64::MAX)));

@@ -155,6 +155,8 @@ pub struct Capacities {
     /// Maximum number of tasks that the watermark passes in one log entry.
     #[serde(rename = "watermark step")]
     pub watermark_step: usize,
+    #[serde(rename = "tasks of a path class")]
+    pub class_tasks: usize,
     #[serde(rename = "flow window")]
     pub flow_window: usize,
     #[serde(rename = "triggered budget")]
@@ -169,6 +171,7 @@ impl Default for Capacities {
     fn default() -> Capacities {
         Capacities {
             watermark_step: 8_192,
+            class_tasks: 1_024,
             flow_window: 8_192,
             triggered_budget: 32_768,
             active_flows: 32_768,

@@ -52,10 +52,6 @@ impl Coverage {
         self.retries = true;
     }
 
-    pub fn remove_first_attempts(&mut self) {
-        self.first_attempts = false;
-    }
-
     /// Records the result of a held attempt.
     pub fn record(&mut self, signal: Signal, now: Duration) {
         if matches!(signal, Signal::Success | Signal::Unavailable) {

@@ -14,7 +14,6 @@ use foldhash::HashMap;
 use super::accept_queue::AcceptQueue;
 use super::controller::{Admission, BreakerState, Controller, Standing, Throttle, Ticket};
 use super::drops::Drops;
-use super::failing_urls::{FailingUrls, Position};
 use super::handover::{Claim, Handover};
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::listen_queue::ListenQueue;
@@ -81,8 +80,6 @@ pub(super) struct Scope {
     pub turns: Option<Box<Turns>>,
     /// Only a path's or a key's is used.
     pub turn_record: TurnRecord,
-    /// Only the narrowest scope's is used.
-    pub failing_urls: FailingUrls,
     /// When the narrowest scope last started a delivery under the throttle of a wider one, or had its backlog
     /// rejected outside it.
     last_shared_turn: Duration,
@@ -105,8 +102,6 @@ struct LimitGate {
 pub(super) struct GatePass {
     tickets: [Ticket; SCOPES_MAX],
     tenure: Tenure,
-    /// Its place among the deliveries of the narrowest scope.
-    position: Position,
     /// When the delivery started, if it counts against a limit on connections.
     started: Option<Duration>,
 }
@@ -313,14 +308,15 @@ impl Gates {
             .closed_until(spacing?, now)
     }
 
-    /// Returns whether a delivery has succeeded recently on the flow's path, or in a wider scope
-    /// that is throttled.
+    /// Returns whether a delivery has succeeded recently on the flow's path or path class, or in a wider
+    /// scope that is throttled.
     pub fn makes_progress(&self, key: &FlowKey, now: Duration) -> bool {
-        key.scopes().iter().any(|id| {
+        let paths = [key.path(), key.class()];
+        key.scopes().iter().chain(&paths).any(|id| {
             let Some(controller) = self.scopes.get(id).map(|scope| &scope.controller) else {
                 return false;
             };
-            let is_shared = *id == key.path() || controller.throttle.allowance(now).is_some();
+            let is_shared = paths.contains(id) || controller.throttle.allowance(now).is_some();
             is_shared
                 && controller
                     .last_success
@@ -384,9 +380,6 @@ impl Gates {
                 })
             });
             scope.in_flight += 1;
-            if depth == 0 {
-                pass.position = scope.failing_urls.on_start();
-            }
             pass.tickets[depth] = scope.controller.on_start(standing, &limits.breaker, now);
             standing = standing.widen(Some(&scope.controller), &limits.breaker);
 

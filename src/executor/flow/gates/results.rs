@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::{GatePass, Gates, configured};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::controller::{BreakerState, Observation, Standing};
-use crate::executor::flow::failing_urls::{Rejection, Verdict};
 use crate::executor::flow::slots::Pool;
 use crate::executor::flow::target_feedback::Signal;
 use crate::executor::flow::{FlowKey, FlowLimits, TargetFeedback};
@@ -32,44 +31,6 @@ struct Findings {
 }
 
 impl Gates {
-    /// Returns what a result means to the scopes. The rejection of a URL that is down is a plain error.
-    fn judge_url(
-        &mut self,
-        key: &FlowKey,
-        pass: GatePass,
-        feedback: &TargetFeedback,
-        now: Duration,
-    ) -> Signal {
-        let signal = feedback.signal();
-        let Some(scope) = self.scopes.get_mut(&key.scopes()[0]) else {
-            return signal;
-        };
-
-        let (urls, url) = (&mut scope.failing_urls, feedback.url_hash);
-        urls.on_end(pass.position);
-        if signal == Signal::Success {
-            urls.on_success(url, pass.position, feedback.took, now);
-        } else if signal == Signal::Unavailable && !bugs::on(Bug::DownTenantThrottlesOthers) {
-            let rejection = Rejection {
-                url,
-                position: pass.position,
-                is_throttled: pass.tickets[0].is_throttled && !key.kind.is_retry(),
-                has_peers: self.has_peers,
-            };
-            urls.on_rejection(rejection, now);
-        }
-
-        let throttle = &mut scope.controller.throttle;
-        match urls.review(now) {
-            Some(Verdict::Down) => throttle.forget_rate(now),
-            Some(Verdict::SeemsDown) => throttle.release_first_attempts(),
-            Some(Verdict::Overloaded) | None => {}
-        }
-
-        let is_down = signal == Signal::Unavailable && urls.is_down(url, key.kind);
-        if is_down { Signal::Error } else { signal }
-    }
-
     /// Records the end of the delivery of task `seq`.
     pub fn leave(
         &mut self,
@@ -83,7 +44,7 @@ impl Gates {
         self.judge_connection(key, &mut feedback, now);
         self.update_accept_queue(key, limits, pass.started, &feedback, now);
 
-        let mut signal = self.judge_url(key, pass, &feedback, now);
+        let mut signal = feedback.signal();
         if circumstances.is_inconclusive {
             signal = Signal::Inconclusive;
         }

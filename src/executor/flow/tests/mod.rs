@@ -9,6 +9,7 @@ mod long_probes;
 mod overload;
 mod remote_attempts;
 mod shared_throttles;
+mod tenants;
 mod timeouts;
 
 use proptest::prelude::*;
@@ -31,7 +32,6 @@ const SUCCESS: TargetFeedback = TargetFeedback {
     timed_out: false,
     status: 0,
     connection: ConnectionAge::Unknown,
-    url_hash: 0,
 };
 const FAILURE: TargetFeedback = TargetFeedback {
     health: TargetHealth {
@@ -44,7 +44,6 @@ const FAILURE: TargetFeedback = TargetFeedback {
     timed_out: false,
     status: 0,
     connection: ConnectionAge::Unknown,
-    url_hash: 0,
 };
 
 fn reference(seq: u64) -> AttemptRef {
@@ -58,6 +57,7 @@ fn reference(seq: u64) -> AttemptRef {
         expires_at: None,
         overdue: false,
         offloadable: seq.is_multiple_of(2),
+        url: None,
     }
 }
 

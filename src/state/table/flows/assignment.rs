@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::policies::PolicyRoute;
 use super::{Flow, FlowAdmission, FlowTable};
 use crate::bugs::{self, Bug};
 use crate::model::{RoutingDestination, RoutingFields, Stage, Task, Time};
@@ -88,7 +89,7 @@ impl FlowTable {
             FlowGroupKind::Default | FlowGroupKind::Endpoint { ordered: false, .. }
         );
         let is_paired =
-            self.has_retry_lanes && is_unordered_delivery && !bugs::on(Bug::RetriesFillWindow);
+            self.has_isolation && is_unordered_delivery && !bugs::on(Bug::RetriesFillWindow);
         is_paired.then_some(!lane)
     }
 
@@ -105,8 +106,15 @@ impl FlowTable {
         };
         let failures = current.history.failures;
 
+        // A task stays in its bucket, or it would escape that flow's deferrals.
+        let route = self.policies.route(&task.key.app, fields);
+        let lane = match self.bucket_lane_of(current) {
+            Some(bucket) => self.lane_for_attempt(task, &route, bucket),
+            None => self.choose_lane(task, &route),
+        };
+        let id = self.flow_of_lane(&route, lane, FlowAdmission::Always);
+
         // Both flows have the same receiver, so a new one need not find out again that it is failing.
-        let id = self.admit(task, fields, FlowAdmission::Always);
         if let Some(flow) = self.flows.get_mut(&id).filter(|flow| flow.is_empty()) {
             flow.history.failures = failures;
         }
@@ -127,13 +135,45 @@ impl FlowTable {
         admission: FlowAdmission,
     ) -> FlowId {
         let route = self.policies.route(&task.key.app, fields);
-        let lane = self
-            .paired_lane(&route.group, route.lane)
-            .filter(|_| task.error.is_some() && !task.stage.is_final())
-            .or(Some(route.lane));
-        self.find((&route.group, route.destination), lane)
-            .or_else(|| self.overflow_for(&route, admission))
-            .unwrap_or_else(|| self.create_flow(&route.group, route.destination, lane))
+        let lane = self.choose_lane(task, &route);
+        self.flow_of_lane(&route, lane, admission)
+    }
+
+    /// Returns the lane of the task's key or path class, or that of its bucket.
+    fn choose_lane(&self, task: &Task, route: &PolicyRoute) -> u64 {
+        let lane = self.lane_for_attempt(task, route, route.lane);
+        let Some(bucket) = self.bucket_lane(route) else {
+            return lane;
+        };
+        let bucket = self.lane_for_attempt(task, route, bucket);
+
+        let flow_of = |lane| {
+            let id = self.find((&route.group, route.destination), Some(lane))?;
+            self.flows.get(&id)
+        };
+
+        // In the flow of its class, the task could overtake those that wait in its bucket.
+        let has_earlier_tasks = flow_of(bucket).is_some_and(|flow| flow.descriptor.waiting > 0);
+        if has_earlier_tasks || flow_of(lane).is_some_and(|class| self.is_class_full(class)) {
+            bucket
+        } else {
+            lane
+        }
+    }
+
+    /// Returns `lane`, or the one that is paired with it if the task waits for a retry.
+    fn lane_for_attempt(&self, task: &Task, route: &PolicyRoute, lane: u64) -> u64 {
+        let is_retry = task.error.is_some() && !task.stage.is_final();
+        match self.paired_lane(&route.group, lane) {
+            Some(paired) if is_retry => paired,
+            _ => lane,
+        }
+    }
+
+    fn flow_of_lane(&mut self, route: &PolicyRoute, lane: u64, admission: FlowAdmission) -> FlowId {
+        self.find((&route.group, route.destination), Some(lane))
+            .or_else(|| self.overflow_for(route, admission))
+            .unwrap_or_else(|| self.create_flow(&route.group, route.destination, Some(lane)))
     }
 
     fn expiry_flow(&mut self, app: &Arc<str>) -> FlowId {

@@ -80,8 +80,13 @@ impl Table {
                 let fields = RoutingFields::of(&task.spec);
                 let route = flows.policies.route(&task.key.app, fields.as_ref());
                 assert_eq!(*descriptor.group, route.group, "{}", task.key);
-                let retry_lane = flows.paired_lane(&route.group, route.lane);
-                assert!([None, Some(route.lane), retry_lane].contains(&descriptor.lane));
+                let lanes = [Some(route.lane), flows.bucket_lane(&route)];
+                let retry_lanes = lanes.map(|lane| flows.paired_lane(&route.group, lane?));
+                assert!(
+                    descriptor.lane.is_none()
+                        || lanes.contains(&descriptor.lane)
+                        || retry_lanes.contains(&descriptor.lane)
+                );
             }
             for ((flow, position), value) in record.flow_entries() {
                 let entries = &mut expected.entry(flow).or_default().entries;

@@ -6,18 +6,27 @@
 //! backlog stays on disk.
 //!
 //! Windows shrink as [`TRIGGERED_BUDGET`] fills up, and one application can take at most half of it.
-//! A flow that keeps draining its window gets a larger one regardless.
+//! A flow that keeps draining its window gets a larger one regardless. Buckets get less.
 
 use super::{Flow, FlowTable};
+use crate::bugs::{self, Bug};
 use crate::capacity::Capacity;
 use crate::model::limits::{FLOW_WINDOW_MAX, TRIGGERED_BUDGET};
 use crate::model::{Rate, Span, Time};
 
 pub(super) const WINDOW_MAX: Capacity = Capacity::new("flow window", FLOW_WINDOW_MAX, 1..=32);
 pub(super) const BUDGET: Capacity = Capacity::new("triggered budget", TRIGGERED_BUDGET, 2..=64);
-/// The window of every flow while fewer than twice [`TRIGGERED_BUDGET`] attempts are triggered.
+/// The smallest window of an ordinary flow while fewer than twice [`TRIGGERED_BUDGET`] attempts are triggered.
 /// Beyond that it is 1.
 const WINDOW_MIN: usize = 16;
+/// One backlog can fill all buckets of its class (`buckets.rs`). A bucket therefore does not count this
+/// fraction of the budget as free.
+const KEPT_FROM_BUCKETS_DIVISOR: usize = 4;
+/// It still gets this fraction of what is free, or this window.
+const BUCKET_SHARE_MIN_DIVISOR: usize = 128;
+const BUCKET_WINDOW_MIN: usize = 2;
+/// The most that a bucket can earn, unless its share of the budget is larger.
+const BUCKET_EARNED_MAX: usize = 32;
 /// The most that a flow can earn while twice [`TRIGGERED_BUDGET`] attempts are triggered.
 const EARNED_MAX_WHEN_FULL: usize = 64;
 /// A flow that gets credit back within this time doubles its window.
@@ -100,34 +109,47 @@ impl CreditHistory {
 impl FlowTable {
     /// Returns a flow's window. Deterministic.
     pub fn window(&self, flow: &Flow) -> usize {
+        // One backlog can fill all buckets of its class, so under a rate each must earn its part.
+        if self.is_bucket(flow) && self.window_max(flow) < WINDOW_MAX.get() {
+            return self.share_of_budget(flow).min(BUCKET_WINDOW_MIN);
+        }
         self.share_of_budget(flow).min(self.window_max(flow))
     }
 
     fn share_of_budget(&self, flow: &Flow) -> usize {
         let of_app = self.triggered_by_app.get(&flow.descriptor.group.app);
         let used = self.triggered + of_app.copied().unwrap_or(0);
-        let share = BUDGET.get().saturating_sub(used) / 2;
-        let floor = if self.is_full() { 1 } else { WINDOW_MIN };
-        share.max(floor)
+        let free = BUDGET.get().saturating_sub(used);
+
+        if self.is_full() {
+            1
+        } else if self.is_bucket(flow) && !bugs::on(Bug::BucketsTakeAllCredit) {
+            let spare = free.saturating_sub(BUDGET.get() / KEPT_FROM_BUCKETS_DIVISOR);
+            let least = free / BUCKET_SHARE_MIN_DIVISOR;
+            (spare / 2).max(least).max(BUCKET_WINDOW_MIN)
+        } else {
+            (free / 2).max(WINDOW_MIN)
+        }
     }
 
     /// Returns a flow's window including what it has earned. For the leader only.
     pub fn earned_window(&self, flow: &Flow) -> usize {
-        let earned = if self.is_full() {
-            flow.history.earned.min(EARNED_MAX_WHEN_FULL)
-        } else {
-            flow.history.earned
-        };
-        self.share_of_budget(flow)
-            .max(earned)
-            .min(self.window_max(flow))
+        let mut earned = flow.history.earned;
+        if self.is_full() {
+            earned = earned.min(EARNED_MAX_WHEN_FULL);
+        }
+        if self.is_bucket(flow) {
+            earned = earned.min(self.share_of_budget(flow).max(BUCKET_EARNED_MAX));
+        }
+
+        self.window(flow).max(earned).min(self.window_max(flow))
     }
 
     fn is_full(&self) -> bool {
         self.triggered >= 2 * BUDGET.get()
     }
 
-    fn window_max(&self, flow: &Flow) -> usize {
+    pub(super) fn window_max(&self, flow: &Flow) -> usize {
         if flow.is_ordered() {
             return 1;
         }

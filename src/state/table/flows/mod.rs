@@ -10,6 +10,8 @@
 //! notifications                      one per rule and webhook
 //! ```
 //!
+//! A large path class whose URLs have ids is spread over further flows (`buckets.rs`).
+//!
 //! There can be any number of flows. Each is a row of the catalog, and memory holds only those that
 //! have open attempts, have changed recently or can run soon (`residency.rs`). The leader finds the
 //! others through `lines.rs`, and `room.rs` bounds how many have triggered attempts. Below feature
@@ -25,6 +27,7 @@ mod assignment;
 #[cfg(test)]
 mod audit;
 mod backlog;
+mod buckets;
 pub mod capped;
 mod credit;
 mod drain_meter;
@@ -74,7 +77,8 @@ pub(crate) use flow::{Flow, FlowMap};
 pub(crate) use index_scans::WatermarkStep;
 
 /// The capacities of flows that affect the state machine's results at the current feature level.
-pub(crate) const REPLICATED_CAPACITIES: [&Capacity; 4] = [
+pub(crate) const REPLICATED_CAPACITIES: [&Capacity; 5] = [
+    &buckets::CLASS_TASKS,
     &index_scans::WATERMARK_STEP,
     &credit::WINDOW_MAX,
     &credit::BUDGET,
@@ -95,7 +99,7 @@ pub(crate) struct FlowTable {
     /// Whether the cluster has reached `Level::FLOWS`.
     pub enabled: bool,
     /// Whether the cluster had reached `Level::ISOLATION` before the current log entry.
-    pub has_retry_lanes: bool,
+    pub has_isolation: bool,
     /// `None` from feature level 15.
     capped: Option<CappedGroups>,
     next_id: FlowId,
@@ -193,7 +197,7 @@ impl FlowTable {
         let summary = summary.unwrap_or_default();
         let mut table = FlowTable {
             enabled,
-            has_retry_lanes: false,
+            has_isolation: false,
             capped,
             next_id: stored.next_id,
             watermark: stored.watermark,

@@ -73,6 +73,8 @@ impl AppEndpoints {
 pub(super) struct PolicyRoute {
     pub group: FlowGroupKey,
     pub lane: u64,
+    /// See [`NormalizedUrl::id_hash`]. `None` if the lane is that of a key.
+    pub id_hash: Option<u64>,
     pub destination: u64,
     /// Whether a dead task keeps holding its ordered key.
     pub blocks_on_dead: bool,
@@ -353,6 +355,7 @@ impl Policies {
                 kind: FlowGroupKind::Default,
             },
             lane: 0,
+            id_hash: None,
             destination: 0,
             blocks_on_dead: false,
         };
@@ -391,6 +394,7 @@ impl Policies {
             RoutingDestination::Url(url) => {
                 let url = NormalizedUrl::parse(url);
                 route.lane = by_placement(url.path_class());
+                route.id_hash = url.id_hash();
                 route.destination = origin_destination(app, &url);
                 if let Some(endpoint) = self.matching(app, &url) {
                     let per_key = endpoint.policy.per_key.as_ref();
@@ -402,6 +406,7 @@ impl Policies {
                     };
                     if key.is_some() {
                         route.lane = key_lane(key);
+                        route.id_hash = None;
                         route.blocks_on_dead = per_key.is_some_and(|key| key.block_on_dead);
                     }
                 }

@@ -18,8 +18,16 @@ impl Table {
         }
         let fields = RoutingFields::of(spec);
         let route = self.flows.policies.route(app, fields.as_ref());
-        self.prefetch_lane((&route.group, route.destination), route.lane)?;
-        self.prefetch_paired_lane((&route.group, route.destination), route.lane)?;
+        let group = (&route.group, route.destination);
+
+        let mut lanes = [Some(route.lane), self.flows.bucket_lane(&route)];
+        if bugs::on(Bug::BucketNotLoaded) {
+            lanes[1] = None;
+        }
+        for lane in lanes.into_iter().flatten() {
+            self.prefetch_lane(group, lane)?;
+            self.prefetch_paired_lane(group, lane)?;
+        }
         self.prefetch_expiry_flow(app, fields.as_ref())
     }
 
@@ -42,8 +50,11 @@ impl Table {
                 self.prefetch_flow(expiry)?;
             }
         }
+
+        // Only the flow's own lanes matter, unless the task may yet move from its class to a bucket.
         let flow = slot.and_then(|slot| self.flows.flows.get(&slot.flow));
         if let Some(flow) = flow.filter(|flow| flow.takes_attempts())
+            && !self.flows.may_overflow_to_bucket(flow)
             && let Some(lane) = flow.descriptor.lane
         {
             let group = flow.group();

@@ -1,5 +1,6 @@
 //! Tests of flows: credit, backlogs, expiry, changes of policy, order, and the upgrade.
 
+mod buckets;
 mod fairness;
 mod limits;
 mod room;

@@ -10,6 +10,7 @@ use super::{EntryInfo, Model, set_contains};
 /// A task is triggered without the leader only if it is due within this time.
 const IMMINENT_MS: u64 = 250;
 const DEFERRAL_MAX_MS: u64 = 300_000;
+const BUCKET_WINDOW_MIN: usize = 2;
 
 /// How much of the shared budgets the flows use.
 #[derive(Default)]
@@ -64,10 +65,23 @@ impl Model {
         let budget = self.capacities.triggered_budget;
         let of_all: usize = self.usage.triggered.values().sum();
         let of_app = self.usage.triggered.get(&flow.app).unwrap_or(&0);
-        let floor = if of_all < 2 * budget { WINDOW_MIN } else { 1 };
-        let share = budget.saturating_sub(of_all + of_app) / 2;
+        let free = budget.saturating_sub(of_all + of_app);
+
+        let share = match flow.bucket {
+            _ if of_all >= 2 * budget => 1,
+            None => (free / 2).max(WINDOW_MIN),
+            Some(_) if self.largest_window(flow) < self.capacities.flow_window => BUCKET_WINDOW_MIN,
+            Some(_) => {
+                let share = free.saturating_sub(budget / 4) / 2;
+                share.max(free / 128).max(BUCKET_WINDOW_MIN)
+            }
+        };
+        share.min(self.largest_window(flow))
+    }
+
+    pub(super) fn largest_window(&self, flow: &Flow) -> usize {
         let by_rate = self.policies.rate_window(flow).unwrap_or(usize::MAX);
-        (share.max(floor).min(by_rate)).min(self.capacities.flow_window)
+        by_rate.min(self.capacities.flow_window)
     }
 
     /// Returns whether a flow may become active without the leader.

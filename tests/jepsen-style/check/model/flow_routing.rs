@@ -43,12 +43,27 @@ pub struct Flow {
     lane: Lane,
     /// Whether the flow holds the retries of its lane.
     pub is_for_retries: bool,
+    /// Set for the flows over which a large path class is spread.
+    pub bucket: Option<u8>,
 }
 
 impl Flow {
     /// Returns whether two flows have the same policy and destination.
     pub fn is_in_group_of(&self, other: &Flow) -> bool {
         (&self.app, &self.group, &self.layout) == (&other.app, &other.group, &other.layout)
+    }
+
+    /// Returns the bucket that `url` selects, if this is the flow of a path class with ids.
+    pub fn bucket_for(&self, url: &str) -> Option<u8> {
+        let has_id = matches!(&self.lane, Lane::Path(_, shape) if shape.contains(&None));
+        let (origin, path) = split_url(url);
+        let port = if origin.matches(':').count() > 1 {
+            ""
+        } else {
+            ":80"
+        };
+
+        has_id.then(|| xxhash_rust::xxh3::xxh3_64(format!("{origin}{port}{path}").as_bytes()) as u8)
     }
 
     pub fn is_ordered(&self) -> bool {
@@ -189,6 +204,7 @@ impl Policies {
                 layout: None,
                 lane,
                 is_for_retries: false,
+                bucket: None,
             };
             flow.layout = self.layout(&flow);
             flow

@@ -10,7 +10,8 @@ use super::{AttemptEnding, EntryInfo, Model, ModelTask, set_contains};
 
 /// The feature level from which tasks are triggered by flow.
 const FLOWS_LEVEL: u64 = 10;
-/// The feature level from which the retries of unordered deliveries have their own flows.
+/// The feature level from which the retries of unordered deliveries have their own flows, and large
+/// path classes have buckets.
 const ISOLATION_LEVEL: u64 = 16;
 
 /// The unfinished tasks of a flow.
@@ -102,15 +103,51 @@ impl Model {
         );
         flow.is_for_retries =
             self.has_retry_flows && is_unordered_delivery && task.has_failed && !task.is_final();
+        flow.bucket = self.choose_bucket(seq, &flow);
         Some(flow)
+    }
+
+    /// Returns the bucket that a task joins instead of the flow of its path class, if any.
+    fn choose_bucket(&self, seq: u64, class: &Flow) -> Option<u8> {
+        let task = &self.tasks[&seq];
+        let bucket = class.bucket_for(&task.policy.url);
+        if !self.has_retry_flows || bucket.is_none() {
+            return None;
+        }
+
+        let is_in_bucket = task
+            .current_flow()
+            .is_some_and(|flow| flow.bucket.is_some());
+        if is_in_bucket && !task.has_new_spec {
+            return bucket;
+        }
+
+        let others_waiting = |members: &Members| {
+            let waiting = members.waiting.iter();
+            waiting.filter(|(_, other)| *other != seq).count()
+        };
+        let mut bucket_flow = class.clone();
+        bucket_flow.bucket = bucket;
+        let has_earlier_tasks = self.flows.get(&bucket_flow).map(others_waiting) > Some(0);
+
+        let is_class_full = self.flows.get(class).is_some_and(|members| {
+            let triggered = members.triggered.iter().filter(|other| **other != seq);
+            let capacity = self.capacities.class_tasks.min(self.largest_window(class));
+            others_waiting(members) + triggered.count() >= capacity
+        });
+        bucket.filter(|_| has_earlier_tasks || is_class_full)
     }
 
     /// Returns the flow of a task's next attempt. A retry from before feature level 16 stays among
     /// the first attempts until it begins to wait again.
     pub(super) fn route_attempt(&self, seq: u64) -> Option<Flow> {
         let mut flow = self.route(seq)?;
-        if let Some(current) = self.tasks[&seq].current_flow() {
+        let task = &self.tasks[&seq];
+        if let Some(current) = task.current_flow() {
             flow.is_for_retries &= current.is_for_retries;
+            if !task.has_new_spec {
+                flow.bucket = current.bucket;
+            }
         }
         Some(flow)
     }
@@ -133,6 +170,7 @@ impl Model {
                 task.flow = flow.filter(|_| !task.is_final());
                 task.outdated = false;
             }
+            task.has_new_spec = false;
             let is_due = task.at <= at.now || (task.at, seq) <= watermark;
             task.backlogged = task.is_waiting() && task.flow.is_some() && is_due;
         });

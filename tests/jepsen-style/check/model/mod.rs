@@ -127,6 +127,8 @@ pub struct ModelTask {
     joined: u64,
     /// Whether the policy of `flow` has changed since.
     outdated: bool,
+    /// Whether the current change has replaced the spec, so that the task chooses its flow anew.
+    has_new_spec: bool,
     /// Whether the task is due and waits in its flow. The API reports it as `triggered`.
     backlogged: bool,
     upsert: upserts::UpsertState,
@@ -169,6 +171,7 @@ impl ModelTask {
             flow: None,
             joined: 0,
             outdated: false,
+            has_new_spec: false,
             backlogged: false,
             upsert: Default::default(),
             submitted: 0,
@@ -212,6 +215,7 @@ impl ModelTask {
             self.work.uncounted_tries = 0;
         }
         self.policy = policy;
+        self.has_new_spec = true;
     }
 
     /// Returns the back-off step that follows the current attempt if that fails.

@@ -125,6 +125,7 @@ impl Model {
     fn replace_in_place(&mut self, at: EntryInfo, seq: u64, next: Successor, requests: Vec<u64>) {
         self.edit(at, seq, |task| {
             task.policy = TaskPolicy::from_spec(&next.spec);
+            task.has_new_spec = true;
             task.stage = "scheduled";
             task.due = next.due;
             task.at = next.due;

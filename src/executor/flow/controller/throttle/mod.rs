@@ -18,7 +18,7 @@ use std::time::Duration;
 use self::release_schedule::ReleaseSchedule;
 use self::sharing::{Sharing, Suspended};
 use super::coverage::Coverage;
-use super::evidence::{Class, Evidence, MEMORY, Tally};
+use super::evidence::{Class, Evidence, MEMORY};
 use super::flood::FloodDetector;
 use super::full_queue::QueueDetector;
 use super::pace::Pace;
@@ -371,19 +371,6 @@ impl Throttle {
             && let Some(rate) = limit.earlier_rate.take()
         {
             pace.raise_to(rate, now);
-        }
-    }
-
-    /// Exempts first attempts from a rate limit, and forgets their rejections.
-    pub fn release_first_attempts(&mut self) {
-        if let Some(limit) = &mut self.limit
-            && matches!(limit.kind, LimitKind::Rate(_))
-        {
-            limit.covers_class[Class::New as usize] = false;
-            limit.coverage.remove_first_attempts();
-        }
-        if let Some(evidence) = &mut self.evidence {
-            evidence.by_class[Class::New as usize] = Tally::default();
         }
     }
 

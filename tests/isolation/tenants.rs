@@ -1,0 +1,178 @@
+//! Tenants whose URLs differ only in an id, and thus share a path class.
+
+use horolog::model::Stage;
+use horolog::model::limits::FLOW_WINDOW_MAX;
+
+use crate::case::{Case, Verdict, require};
+use crate::full_queue::count;
+use crate::neighbours::compare_runs;
+use crate::workload::*;
+
+/// More tasks than one flow may have triggered.
+const LARGE_BACKLOG: u64 = FLOW_WINDOW_MAX as u64 * 3 / 2;
+
+fn lasting(failure: Failure) -> Option<Fault> {
+    Some(Fault {
+        failure,
+        affects: Affected::All,
+        period: FOREVER,
+    })
+}
+
+/// Compares the run of a healthy stream with one beside the tasks of others.
+fn require_isolation(case: &mut Case, alone: Workload, others: Stream, allowed: u64) -> Verdict {
+    let mut together = alone.clone();
+    together.streams.push(others);
+    compare_runs(case, &alone, &together, allowed)
+}
+
+/// Rejects the backlogs of up to thirty tenants.
+pub fn check_down_tenants(case: &mut Case) -> Verdict {
+    let healthy = Stream {
+        interval: case.pick(&[100, 500, 2 * SECOND]),
+        latency: Latency::Fixed(case.pick(&[20, 500])),
+        attempts: 3,
+        ..Stream::of_tenant(0, SECOND..2 * MINUTE)
+    };
+    let alone = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![healthy],
+        endpoint: None,
+        duration: 5 * MINUTE,
+    };
+
+    let (tenants, tasks) = case.pick(&[(1, 200), (1, 500), (3, 200), (3, 500), (8, 100), (30, 15)]);
+    let down = Stream {
+        keys: 1..1 + tenants,
+        batch: tenants * tasks,
+        fault: lasting(Failure::Status(case.pick(&[429, 500, 502, 503]))),
+        ..Stream::of_tenant(1, 10 * SECOND..11 * SECOND)
+    };
+    require_isolation(case, alone, down, SECOND)
+}
+
+/// Adds a new tenant every second, while thirty keep failing and one that has left them behind succeeds.
+pub fn check_new_tenants(case: &mut Case) -> Verdict {
+    let new = Stream {
+        keys: 100..200,
+        ..Stream::of_tenant(100, 25 * SECOND..90 * SECOND)
+    };
+    let established = Stream {
+        interval: 200,
+        ..Stream::of_tenant(0, SECOND..90 * SECOND)
+    };
+    let alone = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![new, established],
+        endpoint: None,
+        duration: 2 * MINUTE,
+    };
+
+    let down = Stream {
+        keys: 1..31,
+        interval: case.pick(&[20, 33]),
+        attempts: 3,
+        fault: lasting(Failure::Status(case.pick(&[429, 500, 503]))),
+        ..Stream::of_tenant(1, 10 * SECOND..90 * SECOND)
+    };
+    require_isolation(case, alone, down, 5 * SECOND)
+}
+
+/// Takes one tenant down for 40 seconds, beside a busy one whose successes must not hide that.
+pub fn check_outage_of_one_tenant(case: &mut Case) -> Verdict {
+    let unlucky = Stream {
+        interval: case.pick(&[100, 200]),
+        attempts: 3,
+        fault: Some(Fault {
+            failure: Failure::Status(case.pick(&[500, 502, 503])),
+            affects: Affected::All,
+            period: 20 * SECOND..MINUTE,
+        }),
+        ..Stream::of_tenant(0, SECOND..MINUTE)
+    };
+    let mut workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![unlucky],
+        endpoint: None,
+        duration: 3 * MINUTE,
+    };
+    let alone = count(&case.run(&workload)[0], Stage::Dead);
+
+    workload.streams.push(Stream {
+        interval: 50,
+        ..Stream::of_tenant(1, SECOND..2 * MINUTE)
+    });
+    let together = count(&case.run(&workload)[0], Stage::Dead);
+
+    // A node needs a few failures to tell the tenant from its class.
+    require!(
+        together <= alone + 5 * workload.nodes,
+        "{together} tasks died beside the other tenant, and {alone} alone"
+    );
+    Ok(())
+}
+
+/// Gives a tenant that is slow or down so many tasks that most of them wait on disk.
+pub fn check_large_backlog(case: &mut Case) -> Verdict {
+    let healthy = Stream {
+        interval: case.pick(&[200, 5 * SECOND]),
+        ..Stream::of_tenant(0, SECOND..30 * SECOND)
+    };
+    let alone = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![healthy],
+        endpoint: None,
+        duration: 32 * SECOND,
+    };
+
+    let mut mailing = Stream {
+        batch: LARGE_BACKLOG,
+        latency: Latency::Fixed(900),
+        ..Stream::of_tenant(1 + case.below(20), 10 * SECOND..11 * SECOND)
+    };
+    if case.one_in(2) {
+        mailing.fault = lasting(Failure::Status(503));
+    }
+    require_isolation(case, alone, mailing, SECOND)
+}
+
+/// Puts a mailing under the rate of an endpoint, which lets a flow trigger only a few tasks ahead.
+pub fn check_endpoint_rate(case: &mut Case) -> Verdict {
+    let alone = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![Stream::of_tenant(0, SECOND..MINUTE)],
+        endpoint: Some(KeyPolicy::SharedRatePerSecond(case.pick(&[10, 50]))),
+        duration: MINUTE + 2 * SECOND,
+    };
+    let mailing = Stream {
+        batch: case.pick(&[500, 3_000]),
+        ..Stream::of_tenant(1 + case.below(20), 10 * SECOND..11 * SECOND)
+    };
+    require_isolation(case, alone, mailing, SECOND)
+}
+
+/// Spreads a backlog over all flows of its class. Together they must not use up the attempts that their
+/// application may have triggered, or a burst on another path would start a few tasks at a time.
+pub fn check_backlog_of_different_urls(case: &mut Case) -> Verdict {
+    let bursts = Stream {
+        host: 1,
+        interval: 10 * SECOND,
+        batch: 140,
+        latency: Latency::Fixed(case.pick(&[2 * SECOND, 5 * SECOND])),
+        ..Stream::healthy(SECOND..30 * SECOND)
+    };
+    let alone = Workload {
+        nodes: 3,
+        streams: vec![bursts],
+        endpoint: None,
+        duration: 30 * SECOND,
+    };
+
+    let orders = Stream {
+        keys: 0..2 * LARGE_BACKLOG,
+        batch: 2 * LARGE_BACKLOG,
+        fault: lasting(Failure::Status(503)),
+        ..Stream::of_tenant(0, 5 * SECOND..6 * SECOND)
+    };
+    require_isolation(case, alone, orders, SECOND)
+}
