@@ -329,6 +329,24 @@ macro_rules! with_flow_control_bugs {
         NewUrlStaysInClass = "new-url-stays-in-class",
         /// Seeded bug: a URL's backlog on disk stands in front of the other tasks of its path class.
         UrlsShareWindow = "urls-share-window",
+        /// Seeded bug: a tenant is taken for down while another keeps the workers that they share busy.
+        BusyTenantTakenForDown = "busy-tenant-taken-for-down",
+        /// Seeded bug: the failures of a few URLs hold the untried ones of their path class.
+        FewFailingUrlsHoldNewOnes = "few-failing-urls-hold-new-ones",
+        /// Seeded bug: a path class probes with the attempts of URLs that keep failing.
+        FailingUrlsTakeAllProbes = "failing-urls-take-all-probes",
+        /// Seeded bug: the URLs of a backlog are set apart because their attempts arrive in runs.
+        BacklogSplitsClass = "backlog-splits-class",
+        /// Seeded bug: a URL that is set apart for its failures counts as a new path.
+        FailingUrlStartsAfresh = "failing-url-starts-afresh",
+        /// Seeded bug: URLs that try to bypass their failing class count as so many overloaded paths.
+        BypassingUrlsBlameOrigin = "bypassing-urls-blame-origin",
+        /// Seeded bug: a URL returns to its path class while its failed tasks wait for their retries.
+        UrlRejoinsBeforeItsRetries = "url-rejoins-before-its-retries",
+        /// Seeded bug: a member's own limit holds the first attempts that the wider throttle has spared.
+        OwnLimitHoldsFirstAttempts = "own-limit-holds-first-attempts",
+        /// Seeded bug: the same few paths get all probes of a breaker that they share with others.
+        SamePathsKeepProbing = "same-paths-keep-probing",
         /// Seeded bug: the buckets of one backlog use up the attempts that their application may have triggered.
         BucketsTakeAllCredit = "buckets-take-all-credit",
         /// Seeded bug: a successful first attempt puts rejected retries down to their tasks, although others succeed.

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use horolog::model::Stage;
 use horolog::rng::SplitMix64;
 
 use crate::cluster::{self, TaskReport};
@@ -21,13 +22,24 @@ macro_rules! require {
 }
 pub(crate) use require;
 
+/// The first ids of two streams are at least this far apart.
+const TENANTS_OF_STREAM_MAX: u64 = 1_000;
+
+/// Adds ids to the URLs of a check's workloads. They replace the keys of each stream.
+#[derive(Clone, Copy)]
+pub enum Urls {
+    OfWorkload,
+    PerTask,
+    /// Spreads each stream over this many tenants, unless it has ids or keys already.
+    PerTenant(u64),
+}
+
 pub struct Case {
     seed: u64,
     rng: SplitMix64,
     /// Whether each run prints its requests per second.
     is_verbose: bool,
-    /// Whether every task gets a URL of its own in its path class. That replaces the keys of its stream.
-    pub has_unique_urls: bool,
+    pub urls: Urls,
     pub last_workload: Option<Workload>,
 }
 
@@ -37,7 +49,7 @@ impl Case {
             seed,
             rng: SplitMix64::new(seed),
             is_verbose,
-            has_unique_urls: false,
+            urls: Urls::OfWorkload,
             last_workload: None,
         }
     }
@@ -79,23 +91,43 @@ impl Case {
         workload: &Workload,
         failovers: &[u64],
     ) -> Vec<Vec<TaskReport>> {
-        let workload = self.last_workload.insert(workload.clone());
-        if self.has_unique_urls {
-            let mut first = 0;
-            for stream in &mut workload.streams {
-                stream.has_ids = true;
-                stream.keys = first..first + stream.task_count();
-                first = stream.keys.end;
-            }
-        }
+        let mut workload = workload.clone();
+        self.add_ids(&mut workload);
+        let workload = self.last_workload.insert(workload);
 
         let reports = cluster::run(workload, failovers, self.seed);
         if self.is_verbose {
             for (index, tasks) in reports.iter().enumerate() {
                 println!("stream {index}, second:succeeded/sent {}", timeline(tasks));
+                print_lost_tasks(tasks);
             }
         }
         reports
+    }
+
+    fn add_ids(&self, workload: &mut Workload) {
+        let mut first = 0;
+        for stream in &mut workload.streams {
+            let count = match self.urls {
+                Urls::OfWorkload => return,
+                Urls::PerTask => stream.task_count(),
+                Urls::PerTenant(_) if workload.endpoint.is_some() || stream.has_ids => continue,
+                Urls::PerTenant(tenants) => tenants,
+            };
+
+            stream.has_ids = true;
+            stream.keys = first..first + count;
+            first += count.max(TENANTS_OF_STREAM_MAX);
+        }
+    }
+}
+
+/// Prints when the first few tasks that have died sent their requests.
+fn print_lost_tasks(tasks: &[TaskReport]) {
+    let lost = tasks.iter().filter(|task| task.stage == Stage::Dead);
+    for task in lost.take(5) {
+        let starts = Vec::from_iter(task.requests.iter().map(|request| request.start));
+        println!("  a task died after requests at {starts:?} ms");
     }
 }
 

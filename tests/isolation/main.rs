@@ -35,7 +35,7 @@ mod tenants;
 mod turns;
 mod workload;
 
-use case::{Case, Verdict};
+use case::{Case, Urls, Verdict};
 use horolog_test_support::number_from_env;
 
 const SEEDS_DEFAULT: u64 = 200;
@@ -109,11 +109,67 @@ fn new_tenants_get_past_those_that_are_down() {
     check_seeds(3, tenants::check_new_tenants);
 }
 
+#[test]
+fn later_tasks_do_not_keep_the_backlogs_of_tenants_together() {
+    check_seeds(3, tenants::check_backlogs_beside_later_tasks);
+}
+
+#[test]
+fn new_tenant_gets_past_a_few_that_are_down() {
+    check_seeds(3, tenants::check_first_task_of_a_tenant);
+}
+
+#[test]
+fn tenant_that_is_queued_among_failing_ones_gets_a_probe() {
+    check_seeds(3, tenants::check_task_among_failing_tenants);
+}
+
+#[test]
+fn tenants_recover_together_from_a_blocked_thread() {
+    check_seeds(4, |case| {
+        case.urls = Urls::PerTenant(30);
+        event_loop::check_blocked_thread(case)
+    });
+}
+
+#[test]
+fn tenants_that_hang_are_still_suspect_when_they_are_set_apart() {
+    check_seeds(1, |case| {
+        case.urls = Urls::PerTenant(30);
+        neighbours::check_many_hanging(case)
+    });
+}
+
+#[test]
+fn tenants_at_their_limit_do_not_slow_the_rest_of_their_class() {
+    check_seeds(4, |case| {
+        case.urls = Urls::PerTenant(30);
+        neighbours::check_limited_tenant(case)
+    });
+}
+
+#[test]
+fn mailing_to_many_tenants_with_broken_backends_stays_together() {
+    replay_seeds(&[2], |case| {
+        case.urls = Urls::PerTenant(30);
+        slow_rejections::check_broken_backends(case)
+    });
+}
+
+/// In these seeds, a tenant is rejected for long because the others have filled the queue.
+#[test]
+fn tenants_that_keep_each_other_out_lose_no_tasks() {
+    replay_seeds(
+        &[40, 90, 96, 111],
+        shared_class::check_mailing_from_one_node,
+    );
+}
+
 /// A node that takes attempts from a busy one must not treat each order as a new path either.
 #[test]
 fn urls_that_are_used_once_share_the_slots_of_their_class() {
     check_seeds(3, |case| {
-        case.has_unique_urls = true;
+        case.urls = Urls::PerTask;
         long_jobs::check_unexpected_jobs(case)
     });
 }
@@ -156,6 +212,11 @@ fn slow_retries_are_throttled_beside_quick_tasks() {
 #[test]
 fn tenants_that_other_nodes_keep_busy_lose_no_tasks() {
     check_seeds(3, shared_class::check_mailing_from_three_nodes);
+}
+
+#[test]
+fn paths_that_are_down_take_turns_to_probe() {
+    check_seeds(4, neighbours::check_recovery_of_one_path);
 }
 
 #[test]

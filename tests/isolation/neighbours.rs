@@ -98,6 +98,48 @@ pub fn check_failing_majority(case: &mut Case) -> Verdict {
     compare_runs(case, &alone, &together, allowed_delay(&together))
 }
 
+/// Takes several paths down, so that they share the probes of a wider breaker, and lets one of them recover.
+/// An endpoint's rate adds a second line for them to wait in.
+pub fn check_recovery_of_one_path(case: &mut Case) -> Verdict {
+    let recovery = 30 * SECOND + case.below(SECOND);
+    let paths = case.pick(&[4, 6]);
+    let recovering = case.below(paths);
+
+    let streams = (0..paths).map(|path| Stream {
+        paths: path..path + 1,
+        batch: 500,
+        fault: Some(Fault {
+            failure: Failure::Status(500),
+            affects: Affected::All,
+            period: if path == recovering {
+                0..recovery
+            } else {
+                FOREVER
+            },
+        }),
+        ..Stream::healthy(SECOND..SECOND + 1)
+    });
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: streams.collect(),
+        endpoint: case
+            .pick(&[None, Some(20), Some(50)])
+            .map(KeyPolicy::SharedRatePerSecond),
+        duration: 2 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(recovering as usize);
+
+    let requests = tasks.iter().flat_map(|task| &task.requests);
+    let successes = requests.filter(|request| request.succeeded);
+    let first = successes.map(|request| request.start).min();
+    let delay = first.unwrap_or(workload.duration).saturating_sub(recovery);
+    require!(
+        delay <= 5 * SECOND,
+        "the first success came {delay} ms after the recovery"
+    );
+    Ok(())
+}
+
 /// Adds a slow path that wants all slots of the origin. A steady stream must keep its own, and a
 /// small new one must find some.
 pub fn check_slow_neighbour(case: &mut Case) -> Verdict {

@@ -78,6 +78,49 @@ pub fn check_new_tenants(case: &mut Case) -> Verdict {
     require_isolation(case, alone, down, 5 * SECOND)
 }
 
+/// Adds a tenant to a class whose other URLs have all been failing for a while, too rarely to dominate it.
+pub fn check_first_task_of_a_tenant(case: &mut Case) -> Verdict {
+    let start = 40 * SECOND + case.below(10 * SECOND);
+    let alone = Workload {
+        nodes: 1,
+        streams: vec![Stream {
+            batch: 5,
+            ..Stream::of_tenant(0, start..start + 1)
+        }],
+        endpoint: None,
+        duration: 2 * MINUTE,
+    };
+
+    let down = Stream {
+        keys: 1..case.pick(&[9, 15]),
+        interval: case.pick(&[50, 100]),
+        fault: lasting(Failure::Status(case.pick(&[500, 503]))),
+        ..Stream::of_tenant(1, SECOND..2 * MINUTE)
+    };
+    require_isolation(case, alone, down, SECOND)
+}
+
+/// Queues the only task of a tenant in the middle of a mailing to others, which all fail.
+pub fn check_task_among_failing_tenants(case: &mut Case) -> Verdict {
+    let start = 10 * SECOND + 500;
+    let alone = Workload {
+        nodes: 1,
+        streams: vec![Stream::of_tenant(0, start..start + 1)],
+        endpoint: None,
+        duration: 2 * MINUTE,
+    };
+
+    let down = Stream {
+        keys: 1..case.pick(&[21, 31]),
+        interval: case.pick(&[1, 2]),
+        fault: lasting(Failure::Status(case.pick(&[500, 503]))),
+        ..Stream::of_tenant(1, 10 * SECOND..11 * SECOND)
+    };
+
+    // Each of the others may fail once first, and only every second probe is chosen by its URL.
+    require_isolation(case, alone, down, 20 * SECOND)
+}
+
 /// Takes one tenant down for 40 seconds, beside a busy one whose successes must not hide that.
 pub fn check_outage_of_one_tenant(case: &mut Case) -> Verdict {
     let unlucky = Stream {
@@ -134,6 +177,35 @@ pub fn check_large_backlog(case: &mut Case) -> Verdict {
         mailing.fault = lasting(Failure::Status(503));
     }
     require_isolation(case, alone, mailing, SECOND)
+}
+
+/// Takes several tenants down in a class that also has many tasks that are not due, under a rate that lets
+/// a flow trigger only a few.
+pub fn check_backlogs_beside_later_tasks(case: &mut Case) -> Verdict {
+    let later = Stream {
+        keys: 1_000..1_000 + LARGE_BACKLOG,
+        batch: LARGE_BACKLOG,
+        ..Stream::of_tenant(0, 10 * MINUTE..10 * MINUTE + 1)
+    };
+    let healthy = Stream {
+        interval: 5 * SECOND,
+        ..Stream::of_tenant(0, SECOND..30 * SECOND)
+    };
+    let alone = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![healthy, later],
+        endpoint: Some(KeyPolicy::SharedRatePerSecond(50)),
+        duration: 32 * SECOND,
+    };
+
+    let tenants = case.pick(&[2, 3, 4]);
+    let down = Stream {
+        keys: 1..1 + tenants,
+        batch: tenants * 1_000,
+        fault: lasting(Failure::Status(503)),
+        ..Stream::of_tenant(1, 8 * SECOND..9 * SECOND)
+    };
+    require_isolation(case, alone, down, SECOND)
 }
 
 /// Puts a mailing under the rate of an endpoint, which lets a flow trigger only a few tasks ahead.

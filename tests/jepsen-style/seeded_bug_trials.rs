@@ -171,6 +171,15 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::HealthyUrlStaysInClass
         | Bug::UrlsShareWindow
         | Bug::BucketsTakeAllCredit
+        | Bug::SamePathsKeepProbing
+        | Bug::OwnLimitHoldsFirstAttempts
+        | Bug::UrlRejoinsBeforeItsRetries
+        | Bug::BacklogSplitsClass
+        | Bug::FailingUrlStartsAfresh
+        | Bug::BypassingUrlsBlameOrigin
+        | Bug::BusyTenantTakenForDown
+        | Bug::FewFailingUrlsHoldNewOnes
+        | Bug::FailingUrlsTakeAllProbes
         | Bug::RareSuccessesIgnored
         | Bug::EarlierSuccessesIgnored
         | Bug::FirstAttemptsStayThrottled

@@ -100,12 +100,15 @@ impl Flows {
         let is_down = [narrowest, path, origin]
             .iter()
             .any(|scope| scope.controller.breaker.open_for(now) > Some(patience(round_trip)));
-        if is_down && !bugs::on(Bug::DownPathExcused) {
+        let are_workers_taken = self.are_workers_taken(key, now);
+        if is_down && !are_workers_taken && !bugs::on(Bug::DownPathExcused) {
             return false;
         }
 
-        // A path that rejects its whole burst is probably down, unless other nodes have filled its queue.
+        // A path that rejects its whole burst is probably down, unless other tenants or nodes have filled
+        // its queue.
         let may_be_working = narrowest.controller.backlog_since().is_none()
+            || are_workers_taken
             || (self.gates.has_peers && !bugs::on(Bug::LateBurstLosesLastRetries));
         let is_beside_burst = now < origin.flooded_until && may_be_working;
         let may_die_of_burst = key.kind == AttemptKind::LastRetry

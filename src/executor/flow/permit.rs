@@ -76,7 +76,7 @@ impl Flows {
         }
         let must_queue = !self.ring.is_empty()
             || self.flows.contains_key(&key.hash)
-            || self.closed_gate(key, reference, false, now).is_some();
+            || self.closed_gate(key, reference, None, now).is_some();
         if must_queue {
             return None;
         }
@@ -146,7 +146,7 @@ impl Flows {
 
         let signal = feedback.signal();
         if let Some(url) = permit.url {
-            self.on_url_result(key, url, signal, now.1);
+            self.on_url_result(key, url, &feedback, now.1);
         }
 
         let lateness = || now.0.since(permit.due).std().saturating_sub(feedback.took);
@@ -160,6 +160,7 @@ impl Flows {
 
         let circumstances = Circumstances {
             is_inconclusive: self.leave_pool(key, permit.occupancy, signal, now.1),
+            is_bypassing_class: self.is_bypassing_class(key),
             waiting,
         };
         self.return_grant(key, permit.grant, &feedback, now);

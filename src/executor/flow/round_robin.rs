@@ -18,13 +18,18 @@ use crate::bugs::{self, Bug};
 
 /// A flow may pass a main line this many times in a row, which is enough to show that it is healthy.
 const EARLY_TURNS_MAX: u8 = 4;
-/// At a shared throttle, a key or path that has been idle passes those that have waited for up to this long.
+/// At a shared throttle or breaker, a key or path that has been idle passes those that have waited for up to this long.
 const IDLE_CREDIT_MAX: Duration = Duration::from_secs(10);
 
-fn is_shared_throttle(gate: GateId, key: &FlowKey) -> bool {
-    gate.kind == GateKind::Throttle
-        && gate.scope != key.scopes()[0]
-        && !bugs::on(Bug::FlowsTakeTurnsForTenants)
+/// Returns whether the gate is the throttle or the breaker of a wider scope. Its line is ranked, because flows
+/// leave it whenever another gate closes, and would not return in the same order.
+fn is_shared(gate: GateId, key: &FlowKey) -> bool {
+    let is_ranked = match gate.kind {
+        GateKind::Throttle => !bugs::on(Bug::FlowsTakeTurnsForTenants),
+        GateKind::Breaker(_) => !bugs::on(Bug::SamePathsKeepProbing),
+        _ => false,
+    };
+    is_ranked && gate.scope != key.scopes()[0]
 }
 
 impl Flows {
@@ -50,23 +55,14 @@ impl Flows {
                 return None;
             };
 
-            // Healthy tasks may be at either end of a queue of failing ones.
             let key = flow.key.clone();
-            let takes_newest = flow.probes_newest
-                && !bugs::on(Bug::OnlyOldestProbe)
-                && self.gates.may_hide_healthy_tasks(&key, &self.limits, now);
-            let index = if takes_newest {
-                flow.queue.len().saturating_sub(1)
-            } else {
-                0
-            };
+            let index = self.next_index(flow, now);
             let next = flow
                 .queue
                 .get(index)
                 .copied()
                 .filter(|_| !self.is_paused(&key));
-            let closed =
-                next.and_then(|next| self.closed_gate(&key, next, woken_by.is_some(), now));
+            let closed = next.and_then(|next| self.closed_gate(&key, next, woken_by, now));
             if closed.is_none() && next.is_some_and(|next| !self.fits(next)) {
                 // The flow stays first in line until running deliveries free enough bytes.
                 return None;
@@ -105,13 +101,31 @@ impl Flows {
         None
     }
 
+    /// Returns the index of the attempt that a flow starts next. That is its oldest, unless healthy tasks may
+    /// be waiting behind failing ones.
+    fn next_index(&self, flow: &Flow, now: Duration) -> usize {
+        let (key, limits) = (&flow.key, &self.limits);
+
+        if flow.probes_newest && !bugs::on(Bug::OnlyOldestProbe) {
+            if self.gates.may_hide_healthy_tasks(key, limits, now) {
+                return flow.queue.len().saturating_sub(1);
+            }
+        } else if key.own_url().is_none()
+            && flow.queue.front().is_some_and(|first| first.url.is_some())
+            && self.gates.is_tripped(key, limits, now)
+        {
+            return self.first_without_failure(flow).unwrap_or(0);
+        }
+        0
+    }
+
     /// Returns the gate at which a flow has to wait. Unless it was woken, it may not overtake the
     /// flows that are in line.
     pub(super) fn closed_gate(
         &mut self,
         key: &FlowKey,
         next: AttemptRef,
-        was_woken: bool,
+        woken_by: Option<GateId>,
         now: Duration,
     ) -> Option<Gate> {
         let handover = self.handover_gate(key, next, now);
@@ -128,7 +142,17 @@ impl Flows {
             ..gate
         };
 
-        let has_line = |gate| !was_woken && self.waiters.contains_key(&line_at(gate));
+        // A flow's own breaker wakes it just when a wider one allows the next probe, which is not its turn.
+        // Flows from shared lines must overtake, or two lines could pass them back and forth forever.
+        let may_overtake = |gate: GateId| match (woken_by, gate.kind) {
+            (None, _) => false,
+            (Some(waker), GateKind::Breaker(_)) if is_shared(gate, key) => {
+                waker.scope != key.scopes()[0]
+            }
+            (Some(_), _) => true,
+        };
+
+        let has_line = |gate| !may_overtake(gate) && self.waiters.contains_key(&line_at(gate));
         let gate = self
             .gates
             .check(key, limits, has_line, giver, now)
@@ -194,8 +218,8 @@ impl Flows {
         let rank = if gate.id.kind.awaits_handover() {
             // A timer wakes only the first in line, so this line is in the order of its deadlines.
             Some(*flow.awaits_handover_since.get_or_insert(now))
-        } else if is_shared_throttle(gate.id, &flow.key) {
-            Some(self.rank_at_shared_throttle(&self.flows[&hash], gate.id, stays_first, now))
+        } else if is_shared(gate.id, &flow.key) {
+            Some(self.rank_at_shared_gate(&self.flows[&hash], gate.id, stays_first, now))
         } else {
             None
         };
@@ -219,7 +243,7 @@ impl Flows {
     }
 
     /// The key or path that has gone longest without a turn is next, however many flows it has.
-    fn rank_at_shared_throttle(
+    fn rank_at_shared_gate(
         &self,
         flow: &Flow,
         gate: GateId,

@@ -20,6 +20,8 @@ const BRIEF: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_secs(10);
 /// About this many deliveries make up a scope's mean latency.
 const MEAN_SAMPLES: u32 = 16;
+/// After this many first attempts have hung in a row, the next ones will probably hang too.
+const SUSPECT_AFTER: u8 = 3;
 
 /// A scope leaves this fraction of a default limit free, so that a newcomer can start at once.
 pub(super) const HEADROOM_DIVISOR: u32 = 16;
@@ -156,7 +158,8 @@ impl SlotUsage {
     }
 
     pub fn expected_tenure(&self, kind: AttemptKind) -> Tenure {
-        let is_suspect = self.first_attempts_hung >= 3 || (kind.is_retry() && self.retries_hang);
+        let is_suspect =
+            self.first_attempts_hung >= SUSPECT_AFTER || (kind.is_retry() && self.retries_hang);
         if is_suspect && !bugs::on(Bug::RetriesTakeAllSlots) {
             Tenure::Suspect
         } else {
@@ -192,6 +195,16 @@ impl SlotUsage {
 
         self.held -= 1;
         self.by_tenure[tenure as usize] -= 1;
+    }
+
+    /// Starts from the last of a run of failures that another scope has seen.
+    pub fn inherit_failure(&mut self, took: Duration) {
+        self.last_took = Some(took);
+        self.mean_took = took;
+
+        if took >= SLOW {
+            self.first_attempts_hung = SUSPECT_AFTER;
+        }
     }
 
     pub fn record(&mut self, kind: AttemptKind, seen: &Observation, was_overtaken: bool) {

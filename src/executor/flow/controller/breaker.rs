@@ -181,6 +181,17 @@ impl Breaker {
             .is_some_and(|streak| streak.rate_limited > streak.failures / 2)
     }
 
+    /// Begins a streak with a failure that another scope has seen, unless there is one.
+    pub fn inherit_failure(&mut self, now: Duration) {
+        self.streak.get_or_insert_with(|| {
+            Box::new(Streak {
+                since: now,
+                failures: 1,
+                ..Streak::default()
+            })
+        });
+    }
+
     pub fn failures_in_a_row(&self) -> u32 {
         self.streak.as_ref().map_or(0, |streak| streak.failures)
     }

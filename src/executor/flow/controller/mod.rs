@@ -33,7 +33,7 @@ use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 pub use breaker::{BreakerSettings, BreakerState};
-pub(super) use throttle::{Allowance, BACKLOG_MIN, Throttle};
+pub(super) use throttle::{Allowance, BACKLOG_MIN, HeldAttempts, Throttle};
 
 /// Probes that hang keep the next one waiting for this long, however long their timeout is.
 const PROBE_PATIENCE: Duration = Duration::from_secs(10);
@@ -95,6 +95,8 @@ pub(super) struct Standing {
     has_narrowest_failed: bool,
     /// The limit of its narrowest scope.
     own_limit: Option<throttle::OwnLimit>,
+    /// Whether its URL is trying to bypass a failing class. Only breakers count its failure then.
+    pub is_bypassing_class: bool,
 }
 
 impl Standing {
@@ -111,6 +113,7 @@ impl Standing {
             has_failed: is_retry,
             has_narrowest_failed: false,
             own_limit: None,
+            is_bypassing_class: false,
         }
     }
 
@@ -236,7 +239,7 @@ impl Members {
 /// The limits of a controller that a delivery in flight counts against.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ticket {
-    is_probe: bool,
+    pub is_probe: bool,
     pub is_throttled: bool,
     /// The milliseconds since the start of the previous delivery of the scope, up to about a minute.
     gap_millis: u16,
@@ -334,6 +337,14 @@ impl Controller {
         // The errors of a receiver that is down say nothing about the rate that it accepts when it
         // is up. A user who has turned the breaker off does not want errors to hold tasks either.
         if seen.signal == Signal::Unavailable && (outage >= Some(SLOW) || settings.percent == 0) {
+            seen.signal = Signal::Inconclusive;
+        }
+
+        // Otherwise every URL of one failing class would count as another overloaded path.
+        if seen.signal != Signal::Success
+            && seen.standing.is_bypassing_class
+            && !bugs::on(Bug::BypassingUrlsBlameOrigin)
+        {
             seen.signal = Signal::Inconclusive;
         }
         self.throttle.on_end(ticket, &seen);

@@ -80,8 +80,8 @@ pub(super) struct Scope {
     pub turns: Option<Box<Turns>>,
     /// Only a path's or a key's is used.
     pub turn_record: TurnRecord,
-    /// When the narrowest scope last started a delivery under the throttle of a wider one, or had its backlog
-    /// rejected outside it.
+    /// When the narrowest scope last started a delivery under the throttle or breaker of a wider one, or had
+    /// its backlog rejected outside it.
     last_shared_turn: Duration,
     /// The total size of an origin's large tasks in flight.
     pub large_bytes: usize,
@@ -114,6 +114,11 @@ impl GatePass {
     /// Returns whether the throttle of a wider scope than the narrowest applies.
     fn is_throttled_with_others(&self) -> bool {
         self.tickets[1..].iter().any(|ticket| ticket.is_throttled)
+    }
+
+    /// Returns the same for its breaker.
+    fn probes_for_others(&self) -> bool {
+        self.tickets[1..].iter().any(|ticket| ticket.is_probe)
     }
 }
 
@@ -266,7 +271,7 @@ impl Gates {
         }
     }
 
-    /// Returns when the flow's key or path last had a turn at a throttle that it shares with others.
+    /// Returns when the flow's key or path last had a turn at a throttle or breaker that it shares with others.
     pub fn last_shared_turn(&self, key: &FlowKey) -> Duration {
         let scope = self.scopes.get(&key.scopes()[0]);
         scope.map_or(Duration::ZERO, |scope| scope.last_shared_turn)
@@ -372,13 +377,7 @@ impl Gates {
         let mut standing = Standing::of_task(key.kind);
         let mut is_new_member = false;
         for (depth, id) in key.scopes().iter().enumerate() {
-            let scope = self.scopes.entry(*id).or_insert_with(|| {
-                Box::new(Scope {
-                    target: key.target.clone(),
-                    origin: key.origin(),
-                    ..Scope::default()
-                })
-            });
+            let scope = self.scope_mut(key, *id);
             scope.in_flight += 1;
             pass.tickets[depth] = scope.controller.on_start(standing, &limits.breaker, now);
             standing = standing.widen(Some(&scope.controller), &limits.breaker);
@@ -390,8 +389,9 @@ impl Gates {
             }
         }
 
-        let is_shared_turn =
-            pass.is_throttled_with_others() || bugs::on(Bug::HealthyTasksTakeTurnsOfRetries);
+        let is_shared_turn = pass.is_throttled_with_others()
+            || pass.probes_for_others()
+            || bugs::on(Bug::HealthyTasksTakeTurnsOfRetries);
         if is_shared_turn && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0]) {
             narrowest.last_shared_turn = now;
         }
@@ -399,6 +399,26 @@ impl Gates {
         self.count_long_job(&pool, pass.tenure, 1);
         pass.started = self.enter_accept_queue(key, now);
         pass
+    }
+
+    /// Returns one of a flow's scopes, and creates it if necessary.
+    fn scope_mut(&mut self, key: &FlowKey, id: ScopeId) -> &mut Scope {
+        self.scopes.entry(id).or_insert_with(|| {
+            Box::new(Scope {
+                target: key.target.clone(),
+                origin: key.origin(),
+                ..Scope::default()
+            })
+        })
+    }
+
+    /// Tells the scope of a URL about its last failure within its class, which took this long. Otherwise it
+    /// would get the slots of a new path, and the wider scopes would count it as one more that fails.
+    pub fn inherit_failure(&mut self, key: &FlowKey, took: Duration, now: Duration) {
+        let scope = self.scope_mut(key, key.path());
+        scope.last_used = now;
+        scope.controller.breaker.inherit_failure(now);
+        scope.slots.inherit_failure(took);
     }
 
     pub fn len(&self) -> usize {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{GatePass, Gates, configured};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::controller::{BreakerState, Observation, Standing};
+use crate::executor::flow::controller::{BreakerState, HeldAttempts, Observation, Standing};
 use crate::executor::flow::slots::Pool;
 use crate::executor::flow::target_feedback::Signal;
 use crate::executor::flow::{FlowKey, FlowLimits, TargetFeedback};
@@ -15,6 +15,8 @@ use crate::model::{Seq, Time};
 pub(in crate::executor::flow) struct Circumstances {
     /// Whether it must count against no scope.
     pub is_inconclusive: bool,
+    /// See [`Standing::is_bypassing_class`].
+    pub is_bypassing_class: bool,
     /// How many attempts are in the backlog of its flow, if it is a rejection, was throttled or is ordered.
     pub waiting: usize,
 }
@@ -28,6 +30,8 @@ struct Findings {
     others_overloaded_at: Option<Duration>,
     /// Whether 429s have driven that throttle to its minimum.
     is_throttle_exhausted: bool,
+    /// Which of the member's attempts it holds.
+    held: HeldAttempts,
 }
 
 impl Gates {
@@ -49,6 +53,9 @@ impl Gates {
             signal = Signal::Inconclusive;
         }
 
+        let mut standing = Standing::of_task(key.kind);
+        standing.is_bypassing_class = circumstances.is_bypassing_class;
+
         let in_flight = |id| self.scopes.get(&id).map(|scope| scope.in_flight);
         let seen = Observation {
             has_neighbours: pass.tickets[0].is_throttled
@@ -58,7 +65,7 @@ impl Gates {
             is_explained: false,
             is_ordered: key.is_ordered(),
             member: seq.0,
-            standing: Standing::of_task(key.kind),
+            standing,
             signal,
             took: feedback.took,
             now,
@@ -158,6 +165,7 @@ impl Gates {
             if depth > 0 && ticket.is_throttled {
                 let overloaded_at = controller.throttle.mostly_overloaded_at();
                 findings.others_overloaded_at = findings.others_overloaded_at.max(overloaded_at);
+                findings.held = findings.held.max(controller.throttle.held_attempts());
             }
             if depth > 0
                 && let Some(at) = controller.throttle.exhausted_at()
@@ -242,13 +250,19 @@ impl Gates {
             let controller = &mut narrowest.controller;
             let last_success = controller.last_success.map(|success| success.ended);
             let throttle = &mut controller.throttle;
+            let held = if needs_own_rate {
+                HeldAttempts::All
+            } else {
+                findings.held
+            };
+
             if signal == Signal::RateLimited
                 && (pass.is_throttled_with_others() || needs_own_rate)
                 && let Some(last_success) = last_success
             {
-                throttle.adopt_limit(pass.tickets[0], last_success, seen);
+                throttle.adopt_limit(pass.tickets[0], last_success, held, seen);
             } else if signal == Signal::Success && findings.is_throttle_exhausted {
-                throttle.leave_exhausted_throttle(seen);
+                throttle.leave_exhausted_throttle(held, seen);
             }
         }
 

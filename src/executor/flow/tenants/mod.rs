@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::key::{AttemptKind, ScopeId};
 use super::target_feedback::Signal;
-use super::{FlowKey, Flows};
+use super::{Flow, FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 use crate::model::Seq;
 use recently_used::RecentlyUsed;
@@ -25,8 +25,14 @@ use records::{ClassRecord, UrlRecord};
 const DOMINANT_URLS_MAX: usize = 8;
 /// A class counts as failing after this many failures in a row, even if they are all retries.
 const CLASS_FAILURES_MIN: u32 = 20;
-/// A URL stays apart for this long after it has last stood out, and then until its trouble has ended.
+/// A URL stays apart for this long after it has last stood out or failed, and then until its trouble has ended.
 const APART_FOR: Duration = Duration::from_secs(60);
+/// A rejection beside this many other deliveries suggests that they have taken all workers.
+const BUSY_DELIVERIES_MIN: usize = 3;
+/// How long the workers then count as taken.
+const BUSY_FOR: Duration = Duration::from_secs(10);
+/// A probe is chosen among this many of the oldest attempts of a class.
+const PROBE_CANDIDATES_MAX: usize = 1_024;
 
 /// What a node remembers about the URLs that have ids, and about their classes.
 #[derive(Default)]
@@ -55,9 +61,13 @@ impl Flows {
     /// joins that instead of the flow of its URL.
     pub fn route_due(&mut self, key: &FlowKey, now: Duration) -> Option<FlowKey> {
         let url = key.own_url()?;
+        let class_key = key.for_class();
+        let class_flow = self.flows.get(&class_key.hash);
+        let queued = class_flow.map_or(0, |flow| flow.queue.len() as u32);
+
         let (record, class) = self.tenants.records_mut(url, key.class());
         let fails_alone = record.fails_alone() && !bugs::on(Bug::FailingUrlStaysInClass);
-        let dominates = class.is_dominated_by(record, now);
+        let dominates = !key.kind.is_retry() && class.is_dominated_by(record, queued, now);
         let is_only_url = class.has_only(url);
 
         if fails_alone || (dominates && self.admit_dominant(key, now)) {
@@ -69,7 +79,7 @@ impl Flows {
         }
 
         if !self.has_own_flow(key, now) {
-            return Some(key.for_class());
+            return Some(class_key);
         }
 
         let (record, class) = self.tenants.records_mut(url, key.class());
@@ -113,20 +123,63 @@ impl Flows {
         &mut self,
         key: &FlowKey,
         url: ScopeId,
-        signal: Signal,
+        feedback: &TargetFeedback,
         now: Duration,
     ) {
+        let signal = feedback.signal();
         if matches!(signal, Signal::Unsent | Signal::Inconclusive) {
             return;
         }
 
         let (record, class) = self.tenants.records_mut(url, key.class());
+        record.took = feedback.took;
+        let is_outside_class = key.own_url().is_some();
+        if signal != Signal::Success && record.is_untried() && !is_outside_class {
+            class.count_untried_failure(now);
+        }
         class.record_result(record, key.kind, signal == Signal::Success, now);
 
-        let is_outside_class = key.own_url().is_some();
+        // The rejected delivery still counts as in flight.
+        if signal == Signal::Unavailable
+            && let Some(scope) = self.gates.scopes.get(&key.path())
+            && scope.in_flight > BUSY_DELIVERIES_MIN
+        {
+            class.busy_until = now + BUSY_FOR;
+        }
+
         if signal == Signal::Success && is_outside_class && self.is_class_failing(key, now) {
             self.set_apart(key, now);
         }
+    }
+
+    /// Returns whether the flow is that of a URL that is only trying to bypass its failing class.
+    pub(super) fn is_bypassing_class(&self, key: &FlowKey) -> bool {
+        let record = key.own_url().and_then(|url| self.tenants.urls.get(url));
+        record.is_some_and(|record| record.apart_until.is_none())
+    }
+
+    /// Returns whether the flow is that of one URL, and its path class may have filled the workers that they share.
+    pub(super) fn are_workers_taken(&self, key: &FlowKey, now: Duration) -> bool {
+        let class = self.tenants.classes.get(key.class());
+        key.own_url().is_some()
+            && class.is_some_and(|class| now < class.busy_until)
+            && !bugs::on(Bug::BusyTenantTakenForDown)
+    }
+
+    /// Returns the index of the first attempt in a class's queue whose URL has not failed, if there is one.
+    pub(super) fn first_without_failure(&self, flow: &Flow) -> Option<usize> {
+        if bugs::on(Bug::FailingUrlsTakeAllProbes) {
+            return None;
+        }
+
+        let has_failed = |url| {
+            self.tenants
+                .urls
+                .get(url)
+                .is_some_and(UrlRecord::has_failed)
+        };
+        let mut candidates = flow.queue.iter().take(PROBE_CANDIDATES_MAX);
+        candidates.position(|attempt| !attempt.url.is_some_and(has_failed))
     }
 
     /// Returns whether a new attempt joins the flow of its URL.
@@ -140,10 +193,19 @@ impl Flows {
     }
 
     fn is_apart(&self, url: ScopeId, now: Duration) -> bool {
-        let record = self.tenants.urls.get(url);
-        let Some(until) = record.and_then(|record| record.apart_until) else {
+        let Some(record) = self.tenants.urls.get(url) else {
             return false;
         };
+        let Some(mut until) = record.apart_until else {
+            return false;
+        };
+
+        // Its retries may be waiting on disk, and would meet a class that knows nothing about them.
+        if let Some(failure) = record.last_failure
+            && !bugs::on(Bug::UrlRejoinsBeforeItsRetries)
+        {
+            until = until.max(failure + APART_FOR);
+        }
 
         let is_in_trouble = || {
             self.gates.scopes.get(&url).is_some_and(|scope| {
@@ -181,10 +243,12 @@ impl Flows {
             return false;
         }
 
-        let class = self.tenants.classes.get(key.class());
+        let Some(class) = self.tenants.classes.get(key.class()) else {
+            return false;
+        };
         let may_be_healthy = match self.tenants.urls.get(key.path()) {
             Some(record) if !record.is_untried() => record.is_healthy(now),
-            _ => class.is_some_and(|class| class.admits_untried_url(now)),
+            _ => class.admits_untried_url(now),
         };
 
         let scope = self.gates.scopes.get(&key.path());
@@ -227,9 +291,15 @@ impl Flows {
         let (record, _) = self.tenants.records_mut(key.path(), key.class());
         record.apart_until = Some(now + APART_FOR);
         let has_failed = record.has_failed();
+        let lasting_failure = record.fails_alone().then_some(record.took);
 
         if was_apart || bugs::on(Bug::UrlLeavesAttemptsBehind) {
             return;
+        }
+        if let Some(took) = lasting_failure
+            && !bugs::on(Bug::FailingUrlStartsAfresh)
+        {
+            self.gates.inherit_failure(key, took, now);
         }
         for kind in AttemptKind::ALL {
             self.move_from_class(&key.with_kind(kind));

@@ -31,6 +31,9 @@ const HEALTHY_FOR: Duration = Duration::from_secs(600);
 /// While a URL that is apart has succeeded within [`LASTING_TIME`], this many untried ones may pass a failing
 /// class in one to two [`DUE_PERIOD`]s.
 const UNTRIED_URLS_MAX: u32 = 64;
+/// Otherwise the failures may be those of a few tenants, until this many untried URLs have failed or passed
+/// the class in that time. The probes of a receiver that is down reach more.
+const UNTRIED_FAILURES_MAX: u32 = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct UrlRecord {
@@ -39,6 +42,9 @@ pub(super) struct UrlRecord {
     /// How many attempts have succeeded, up to a few.
     successes: u8,
     last_result: Option<LastResult>,
+    pub last_failure: Option<Duration>,
+    /// How long the latest attempt took.
+    pub took: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -121,6 +127,10 @@ pub(super) struct ClassRecord {
     last_success_apart: Option<Duration>,
     /// The attempts that untried URLs have sent past the class.
     untried_urls: Recent,
+    /// The untried URLs that have failed within the class.
+    untried_failures: Recent,
+    /// Until when the workers that the URLs may share count as taken.
+    pub busy_until: Duration,
     /// These two leave out the URLs that are apart. The rate is a moving average over first attempts.
     last_success: Option<Duration>,
     failure_rate: f64,
@@ -168,23 +178,44 @@ impl ClassRecord {
         self.failure_rate >= FAILURE_RATE_HIGH
     }
 
-    /// Returns whether an untried URL may pass the class while that is failing. The healthy URLs that have
-    /// left would otherwise have kept its breaker closed.
+    /// Returns whether an untried URL may pass the class while that is failing.
     pub fn admits_untried_url(&self, now: Duration) -> bool {
-        self.last_success_apart
+        if bugs::on(Bug::NewUrlStaysInClass) {
+            return false;
+        }
+
+        // The healthy URLs that have left would otherwise have kept its breaker closed.
+        let passed = self.untried_urls.sum(DUE_PERIOD, now);
+        if self
+            .last_success_apart
             .is_some_and(|at| now < at + LASTING_TIME)
-            && self.untried_urls.sum(DUE_PERIOD, now) < UNTRIED_URLS_MAX
-            && !bugs::on(Bug::NewUrlStaysInClass)
+        {
+            return passed < UNTRIED_URLS_MAX;
+        }
+
+        passed + self.untried_failures.sum(DUE_PERIOD, now) < UNTRIED_FAILURES_MAX
+            && !bugs::on(Bug::FewFailingUrlsHoldNewOnes)
     }
 
     pub fn count_untried_url(&mut self, now: Duration) {
         self.untried_urls.increment(DUE_PERIOD, now);
     }
 
-    pub fn is_dominated_by(&self, record: &UrlRecord, now: Duration) -> bool {
+    pub fn count_untried_failure(&mut self, now: Duration) {
+        self.untried_failures.increment(DUE_PERIOD, now);
+    }
+
+    /// Returns whether the URL has a large share of the recent first attempts. Those of a backlog arrive in
+    /// runs of one URL, so they must also be a large share of the `queued` ones.
+    pub fn is_dominated_by(&self, record: &UrlRecord, queued: u32, now: Duration) -> bool {
         let of_url = record.due.sum(DUE_PERIOD, now);
-        let has_large_share = of_url >= self.due.sum(DUE_PERIOD, now) / DOMINANT_DIVISOR
-            || bugs::on(Bug::EveryBusyUrlSetApart);
+        let mut of_class = self.due.sum(DUE_PERIOD, now);
+        if !bugs::on(Bug::BacklogSplitsClass) {
+            of_class = of_class.max(queued);
+        }
+
+        let has_large_share =
+            of_url >= of_class.div_ceil(DOMINANT_DIVISOR) || bugs::on(Bug::EveryBusyUrlSetApart);
 
         of_url >= DOMINANT_ATTEMPTS && has_large_share && !bugs::on(Bug::DominantUrlStaysInClass)
     }
@@ -207,6 +238,7 @@ impl ClassRecord {
             };
             run.extend(self, kind, now);
             record.last_result = Some(LastResult::Failure(run));
+            record.last_failure = Some(now);
         }
 
         if record.apart_until.is_some() {

@@ -3,6 +3,14 @@
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
+const UNAVAILABLE: TargetFeedback = TargetFeedback {
+    health: TargetHealth {
+        succeeded: Some(false),
+        has_capacity: Some(false),
+    },
+    status: 503,
+    ..FAILURE
+};
 
 /// A node that gets tasks for the URLs of one path class.
 struct Node {
@@ -96,7 +104,7 @@ fn url_dominates_with_16_attempts_if_they_are_a_quarter_of_all() {
     assert!(dominates(16, 48));
 
     assert!(!dominates(15, 0));
-    assert!(!dominates(16, 52));
+    assert!(!dominates(16, 49));
 }
 
 #[test]
@@ -151,6 +159,65 @@ fn url_returns_after_a_minute_unless_it_is_failing() {
     assert!(is_apart_after(SUCCESS, 59));
     assert!(!is_apart_after(SUCCESS, 60));
     assert!(is_apart_after(FAILURE, 3_600));
+}
+
+#[test]
+fn url_stays_apart_for_a_minute_after_a_failure() {
+    let is_apart_after = |seconds| {
+        let mut node = Node::new();
+        for _ in 0..16 {
+            node.deliver(1, SUCCESS);
+        }
+        node.now += 30 * SECOND;
+        node.deliver(1, FAILURE);
+        node.deliver(1, SUCCESS);
+
+        node.now += seconds * SECOND;
+        node.is_next_apart(1)
+    };
+
+    assert!(is_apart_after(59));
+    assert!(!is_apart_after(60));
+}
+
+#[test]
+fn workers_count_as_taken_for_ten_seconds_after_a_rejection_beside_three_other_deliveries() {
+    let is_full = |others: u32, seconds: u32| {
+        let mut node = Node::new();
+        for _ in 0..others {
+            let (key, attempt) = node.due(1);
+            node.flows.issue_permit(&key, attempt, node.now);
+        }
+        node.deliver(2, UNAVAILABLE);
+
+        node.now += seconds * SECOND;
+        node.flows.are_workers_taken(&url(3), node.now)
+    };
+
+    assert!(is_full(3, 9));
+    assert!(!is_full(2, 0));
+    assert!(!is_full(3, 10));
+}
+
+#[test]
+fn probe_is_the_first_of_1024_attempts_whose_url_has_not_failed() {
+    let probe_behind = |failing: u64| {
+        let mut node = Node::new();
+        node.flows = flows(64, 1_024, 8_192);
+        for tenant in 0..10 {
+            node.deliver(tenant, FAILURE);
+        }
+
+        for tenant in (0..failing).map(|attempt| attempt % 10).chain([10]) {
+            let (key, attempt) = node.due(tenant);
+            assert!(node.flows.push(&key, attempt));
+        }
+        let class = &node.flows.flows[&url(0).for_class().hash];
+        node.flows.first_without_failure(class)
+    };
+
+    assert_eq!(probe_behind(1_023), Some(1_023));
+    assert_eq!(probe_behind(1_024), None);
 }
 
 #[test]
@@ -219,7 +286,7 @@ fn healthy_url_sends_one_attempt_past_its_class_and_stays_apart_if_that_succeeds
     for (result, stays_apart) in [(SUCCESS, true), (FAILURE, false)] {
         let mut node = Node::new();
         node.deliver(1, SUCCESS);
-        node.fail_others(20);
+        node.fail_others(30);
 
         let (key, attempt) = node.due(1);
         let permit = node.flows.issue_permit(&key, attempt, node.now);
@@ -238,7 +305,7 @@ fn up_to_64_untried_urls_pass_a_failing_class_for_ten_seconds_after_another_has_
     let passed = |successes: u32, seconds: u32| {
         let mut node = Node::new();
         node.deliver(1, SUCCESS);
-        node.fail_others(20);
+        node.fail_others(30);
         for _ in 0..successes {
             node.deliver(1, SUCCESS);
         }
@@ -247,9 +314,25 @@ fn up_to_64_untried_urls_pass_a_failing_class_for_ten_seconds_after_another_has_
         (100..200).filter(|new| node.is_next_apart(*new)).count()
     };
 
-    assert_eq!(passed(2, 9), 64);
+    // One of the failing URLs has passed the class already.
+    assert_eq!(passed(2, 9), 64 - 1);
     assert_eq!(passed(2, 10), 0);
     assert_eq!(passed(0, 0), 0);
+}
+
+#[test]
+fn untried_urls_pass_a_failing_class_until_20_have_failed_or_passed() {
+    let passed = |failing_urls: u64| {
+        let mut node = Node::new();
+        for attempt in 0..40 {
+            node.deliver(2_000 + attempt % failing_urls, FAILURE);
+        }
+        (100..200).filter(|new| node.is_next_apart(*new)).count()
+    };
+
+    assert_eq!(passed(5), 15);
+    assert_eq!(passed(19), 1);
+    assert_eq!(passed(20), 0);
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod release_schedule;
 mod sharing;
 mod trial_runs;
 
+pub(in crate::executor::flow) use own_limits::HeldAttempts;
 pub(super) use own_limits::OwnLimit;
 
 use std::ops::Range;

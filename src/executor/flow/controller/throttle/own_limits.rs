@@ -25,6 +25,14 @@ pub(in crate::executor::flow::controller) enum OwnLimit {
     Concurrency,
 }
 
+/// The attempts that a member's own limit takes over from a wider throttle.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::executor::flow) enum HeldAttempts {
+    #[default]
+    Retries,
+    All,
+}
+
 impl Limit {
     /// Returns whether this limit leaves a member to its own.
     pub(super) fn gives_way_to(&self, own_limit: Option<OwnLimit>) -> bool {
@@ -57,8 +65,21 @@ impl Throttle {
         self.last_overload().filter(|_| is_exhausted)
     }
 
+    pub fn held_attempts(&self) -> HeldAttempts {
+        match &self.limit {
+            Some(limit) if !limit.coverage.includes(AttemptKind::First) => HeldAttempts::Retries,
+            _ => HeldAttempts::All,
+        }
+    }
+
     /// Starts a limit at the present load, after a 429 under the throttle of a wider scope or for an ordered key.
-    pub fn adopt_limit(&mut self, ticket: Ticket, last_success: Duration, seen: &Observation) {
+    pub fn adopt_limit(
+        &mut self,
+        ticket: Ticket,
+        last_success: Duration,
+        held: HeldAttempts,
+        seen: &Observation,
+    ) {
         if bugs::on(Bug::LowestLimitHoldsAll) {
             return;
         }
@@ -68,7 +89,7 @@ impl Throttle {
             let round_trip = self.queue.round_trip();
             let concurrency = self.concurrency_of(ticket);
             let bound = QueueBound::for_pool(ticket.ahead, concurrency, round_trip, seen.now);
-            self.start_own_limit(LimitKind::Queue(bound), seen);
+            self.start_own_limit(LimitKind::Queue(bound), held, seen);
             return;
         }
 
@@ -82,7 +103,7 @@ impl Throttle {
 
         // The member may have found its limit before the others made the wider throttle start.
         if self.limit.is_none() {
-            self.start_own_limit(LimitKind::Rate(Pace::new(accepted, seen)), seen);
+            self.start_own_limit(LimitKind::Rate(Pace::new(accepted, seen)), held, seen);
         }
         if let Some(pace) = self.pace_mut() {
             pace.assign_to_member(last_success);
@@ -105,17 +126,25 @@ impl Throttle {
     }
 
     /// Starts a limit after a success under an exhausted throttle, which would leave no time to learn more.
-    pub fn leave_exhausted_throttle(&mut self, seen: &Observation) {
+    pub fn leave_exhausted_throttle(&mut self, held: HeldAttempts, seen: &Observation) {
         // A member that has never been rejected is released by its success.
         let stays_held = self.last_overload().is_some() || bugs::on(Bug::NewTenantGetsOwnLimit);
         if stays_held && self.limit.is_none() {
             let mut pace = Pace::new(LEAVING_RATE, seen);
             pace.assign_to_member(seen.now);
-            self.start_own_limit(LimitKind::Rate(pace), seen);
+            self.start_own_limit(LimitKind::Rate(pace), held, seen);
         }
     }
 
-    fn start_own_limit(&mut self, kind: LimitKind, seen: &Observation) {
+    fn start_own_limit(&mut self, kind: LimitKind, held: HeldAttempts, seen: &Observation) {
+        // First attempts that the wider throttle has spared may well be healthy.
+        if held == HeldAttempts::Retries && !bugs::on(Bug::OwnLimitHoldsFirstAttempts) {
+            let mut limit = Limit::new(kind, seen.now);
+            limit.coverage.add_retries();
+            self.limit = Some(Box::new(limit));
+            return;
+        }
+
         self.limit = Some(Limit::for_all_tasks(kind, seen.now));
 
         // The credit would hide its 429s from the evidence that a joint rate relies on.
