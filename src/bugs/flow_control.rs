@@ -27,6 +27,8 @@ macro_rules! with_flow_control_bugs {
         MinorityThrottles = "minority-throttles",
         /// Seeded bug: the rate keeps falling although that does not reduce the rejections.
         UselessThrottleKept = "useless-throttle-kept",
+        /// Seeded bug: the errors in a lull are put down to chance, however few requests succeed.
+        FloodedLullTakenForChance = "flooded-lull-taken-for-chance",
         /// Seeded bug: a path that has recovered stays under the limit of those that have not.
         RecoveredMemberStaysThrottled = "recovered-member-stays-throttled",
         /// Seeded bug: concurrency grows until requests time out in the receiver's queue.

@@ -23,7 +23,7 @@ macro_rules! require {
 pub(crate) use require;
 
 /// The first ids of two streams are at least this far apart.
-const TENANTS_OF_STREAM_MAX: u64 = 1_000;
+const STREAM_ID_DISTANCE_MIN: u64 = 1_000;
 
 /// Adds ids to the URLs of a check's workloads. They replace the keys of each stream.
 #[derive(Clone, Copy)]
@@ -117,7 +117,7 @@ impl Case {
 
             stream.has_ids = true;
             stream.keys = first..first + count;
-            first += count.max(TENANTS_OF_STREAM_MAX);
+            first += count.max(STREAM_ID_DISTANCE_MIN);
         }
     }
 }

@@ -65,11 +65,8 @@ pub fn check_overload(case: &mut Case) -> Verdict {
         "the receiver completed {completed} requests, but has the capacity for {possible}"
     );
 
-    // At a low rate, 503s look like broken backends, so the throttle is released now and then.
-    let is_ambiguous = per_second < 10 && matches!(capacity, Capacity::Rate { status: 503, .. });
-    let factor = if is_ambiguous { 6 } else { 5 };
     require!(
-        sent <= factor * possible,
+        sent <= 5 * possible,
         "the receiver got {sent} requests, but has the capacity for {possible}"
     );
     require_none_dead(&tasks)

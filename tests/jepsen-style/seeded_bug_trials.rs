@@ -157,6 +157,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::OverloadIgnored
         | Bug::MinorityThrottles
         | Bug::UselessThrottleKept
+        | Bug::FloodedLullTakenForChance
         | Bug::RecoveredMemberStaysThrottled
         | Bug::QueueingIgnored
         | Bug::SlotsNotShared

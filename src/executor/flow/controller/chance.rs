@@ -14,7 +14,7 @@ const HELPFUL_CUT: f64 = 1.5;
 const RATE_LIMIT_BELIEVED_FOR: Duration = Duration::from_secs(60);
 /// 429s are put down to chance only if at least this share is accepted in the lulls.
 const RATE_LIMITED_SHARE_MIN: f64 = 0.6;
-/// The same for other rejections outside a lull, when other nodes may not have slowed down yet.
+/// The same for other rejections. More of them suggest that other nodes have not slowed down yet.
 const CHANCE_SHARE_MIN: f64 = 0.2;
 /// A round with fewer requests says too little about the share that is accepted.
 const SAMPLE_MIN: f64 = 15.0;
@@ -121,11 +121,18 @@ impl Chance {
     }
 
     pub fn learn_from_lulls(&mut self, rejections: Rejections, now: Duration) {
-        // The lowest rates of all nodes together can exceed a limit, so frequent 429s are believed.
+        // If a flood from another node were put down to chance, the rate would grow without bound.
         let share = self.lulls.accepted_share();
+        let is_flooded = if bugs::on(Bug::FloodedLullTakenForChance) {
+            self.lulls.accepted() < 0.1
+        } else {
+            share < CHANCE_SHARE_MIN
+        };
+
+        // The lowest rates of all nodes together can exceed a limit, so frequent 429s are believed.
         let is_believed =
             rejections == Rejections::OwnRateLimit && now < self.rate_limit_believed_until;
-        let is_load = self.lulls.accepted() < 0.1
+        let is_load = is_flooded
             || (rejections != Rejections::Errors
                 && (share < RATE_LIMITED_SHARE_MIN || is_believed)
                 && !bugs::on(Bug::RateLimitTakenForChance));
@@ -139,5 +146,26 @@ impl Chance {
         self.since_lull = Sample::default();
         self.lulls.sent *= LULL_DECAY;
         self.lulls.rejected *= LULL_DECAY;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_in_a_lull_are_due_to_chance_only_if_a_fifth_is_accepted() {
+        let is_chance = |rejected| {
+            let mut chance = Chance::new(Duration::from_secs(10), Duration::ZERO);
+            chance.lulls = Sample {
+                sent: 20.0,
+                rejected,
+            };
+
+            chance.learn_from_lulls(Rejections::Errors, Duration::from_secs(12));
+            chance.expected_share < 1.0
+        };
+
+        assert_eq!([16.0, 17.0].map(is_chance), [true, false]);
     }
 }
