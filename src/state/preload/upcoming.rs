@@ -19,26 +19,49 @@ pub(in crate::state) const DUE_SOON_MAX: usize = 4_096;
 /// A task that is due soon is not read if its flow has one that is due this much earlier: that flow
 /// is blocked, or works off a backlog.
 const BEHIND_AFTER: Span = Span::seconds(10);
-/// A flow's backlog is read ahead if one trigger takes this many tasks from it. For fewer, scanning
-/// the flow's index costs more than it saves.
-pub(in crate::state) const DRAINING_TASKS_MIN: usize = 16;
-/// Maximum number of backlogs that one scan reads ahead: as many as fit into a full trigger.
-pub(in crate::state) const DRAINING_FLOWS_MAX: usize = 64;
-/// How many triggers ahead a backlog is read. A flow that regains credit gets two in a row.
-pub(in crate::state) const TRIGGERS_AHEAD: usize = 3;
+/// A flow's backlog is read ahead if triggers have taken this many tasks from it since the last scan.
+/// For fewer, scanning the flow's index costs more than it saves.
+pub(in crate::state) const DRAINING_TASKS_MIN: usize = 8;
+/// Up to this many backlogs are scanned as soon as that is worthwhile for one of them.
+pub(in crate::state) const FEW_FLOWS_MAX: usize = 16;
+/// More backlogs are scanned together, once this many tasks have been taken. Their records are usually
+/// interleaved in the store, so each flow alone would decode a whole block for every task.
+pub(in crate::state) const JOINT_SCAN_TASKS: usize = 4_096;
+/// After this many tasks without a scan, the counts start again.
+pub(in crate::state) const UNSCANNED_TASKS_MAX: usize = 2 * JOINT_SCAN_TASKS;
+/// A scan lists this multiple of the tasks that have been taken. A flow that regains credit gets two
+/// triggers in a row.
+pub(in crate::state) const READ_AHEAD_FACTOR: usize = 3;
 /// How many events ahead a running purge is read.
 const PURGES_AHEAD: usize = 2;
 
 /// What the latest entries show about the next ones.
 #[derive(Default)]
 pub(crate) struct Upcoming {
-    /// The next tasks of the flows that work off a backlog.
-    draining: BTreeMap<FlowId, IndexRange>,
+    /// The flows that have worked off some of their backlog since the last scan.
+    draining: BTreeMap<FlowId, Drain>,
+    /// The sum of their tasks.
+    drained_tasks: usize,
     /// The latest purge. The leader repeats it until nothing is left.
     purge: Option<Retire>,
     /// How far purges have read the store, by retention class. Unlike the table's cursor, this
     /// outlasts a checkpoint, so that no scan passes over tasks that are purged already.
     purge_cursor: [Option<Position>; 2],
+}
+
+/// What triggers have taken from a flow's backlog.
+#[derive(Default)]
+struct Drain {
+    tasks: usize,
+    last: Option<Position>,
+    /// The latest due time that they may take.
+    until: Time,
+}
+
+impl Drain {
+    fn is_worth_scanning(&self) -> bool {
+        self.tasks >= DRAINING_TASKS_MIN
+    }
 }
 
 /// Up to `max` entries of an index, from the position `after` up to the time `until`.
@@ -86,10 +109,15 @@ impl Upcoming {
                 _ => {}
             }
         }
-        self.purge.is_some() || !self.draining.is_empty()
+        self.purge.is_some() || self.is_backlog_scan_due()
     }
 
     fn note_trigger(&mut self, state: &State, trigger: &TriggerFlows) {
+        // If the scans cannot keep up, as during a replay, they must not grow without bound.
+        if self.drained_tasks >= UNSCANNED_TASKS_MAX {
+            self.take_backlog_ranges();
+        }
+
         let backlogged = trigger.tasks.iter().filter_map(|(seq, action)| {
             let has_waited = matches!(
                 action,
@@ -99,27 +127,46 @@ impl Upcoming {
             let slot = record.waiting_slot()?;
             Some((slot.flow, record.position(slot)))
         });
-        let backlogged: Vec<(FlowId, Position)> = backlogged.collect();
-        for tasks in backlogged.chunk_by(|a, b| a.0 == b.0) {
-            let (flow, last) = tasks[tasks.len() - 1];
-            let fits =
-                self.draining.len() < DRAINING_FLOWS_MAX || self.draining.contains_key(&flow);
-            if fits && tasks.len() >= DRAINING_TASKS_MIN {
-                let range = IndexRange {
-                    index: Index::Flow(flow),
-                    after: Some(last),
-                    until: trigger.until,
-                    max: TRIGGERS_AHEAD * tasks.len(),
-                };
-                self.draining.insert(flow, range);
-            }
+
+        for (flow, position) in backlogged {
+            let drain = self.draining.entry(flow).or_default();
+            drain.tasks += 1;
+            drain.last = Some(position);
+            drain.until = trigger.until;
+            self.drained_tasks += 1;
         }
     }
 
+    fn is_backlog_scan_due(&self) -> bool {
+        if self.draining.len() <= FEW_FLOWS_MAX {
+            self.draining.values().any(Drain::is_worth_scanning)
+        } else {
+            self.drained_tasks >= JOINT_SCAN_TASKS
+        }
+    }
+
+    fn take_backlog_ranges(&mut self) -> Vec<IndexRange> {
+        self.drained_tasks = 0;
+
+        std::mem::take(&mut self.draining)
+            .into_iter()
+            .filter(|(_, drain)| drain.is_worth_scanning())
+            .map(|(flow, drain)| IndexRange {
+                index: Index::Flow(flow),
+                after: drain.last,
+                until: drain.until,
+                max: READ_AHEAD_FACTOR * drain.tasks,
+            })
+            .collect()
+    }
+
     /// Returns a scan for the next tasks of the backlogs and the purge that were noted since the
-    /// last call.
+    /// last scan.
     pub fn take_scan(&mut self, state: &State) -> Option<IndexScan> {
-        let mut ranges = Vec::from_iter(std::mem::take(&mut self.draining).into_values());
+        let mut ranges = Vec::new();
+        if self.is_backlog_scan_due() {
+            ranges = self.take_backlog_ranges();
+        }
         if let Some(purge) = self.purge.take() {
             ranges.extend(self.purge_ranges(state, &purge, PURGES_AHEAD));
         }
@@ -160,12 +207,14 @@ impl IndexScan {
         })
     }
 
-    /// Lists the tasks of each range, in the order in which they will be needed.
+    /// Lists the tasks of the flows and then those of the purges, roughly in the order in which they will
+    /// be needed.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
     pub fn read(mut self) -> StoreResult<Vec<ListedTask>> {
         let mut listed = Vec::new();
+        let mut finished = Vec::new();
         for range in self.ranges {
             match range.index {
                 Index::Flow(flow) => {
@@ -179,13 +228,17 @@ impl IndexScan {
                 Index::Finished(class) => {
                     let rows =
                         (self.reader).finished(class, range.after, range.until, range.max)?;
-                    listed.extend(rows.into_iter().map(|position| ListedTask {
+                    finished.extend(rows.into_iter().map(|position| ListedTask {
                         position,
                         flow: None,
                     }));
                 }
             }
         }
+
+        // This brings together the tasks of different flows that share a block.
+        listed.sort_by_key(|task| task.position);
+        listed.append(&mut finished);
         Ok(listed)
     }
 }

@@ -4,7 +4,8 @@ use super::flows::next_leader_event;
 use super::*;
 use crate::state::SharedState;
 use crate::state::preload::upcoming::{
-    DRAINING_FLOWS_MAX, DRAINING_TASKS_MIN, DUE_SOON_MAX, TRIGGERS_AHEAD,
+    DRAINING_TASKS_MIN, DUE_SOON_MAX, FEW_FLOWS_MAX, JOINT_SCAN_TASKS, READ_AHEAD_FACTOR,
+    UNSCANNED_TASKS_MAX,
 };
 use crate::state::preload::{IndexScan, PreloadResult, RecordName, Upcoming};
 use crate::state::table::preloaded::PRELOADED_BYTES_MAX;
@@ -113,7 +114,7 @@ fn tasks_due_soon_are_read_unless_their_flow_is_behind() {
 
 #[test]
 fn backlog_is_read_ahead_of_its_triggers() {
-    const TRIGGER: usize = 2 * DRAINING_TASKS_MIN;
+    const TRIGGER: usize = 4 * DRAINING_TASKS_MIN;
     let scattered = (0..10 * TRIGGER).map(|n| task_of("shop", n, 2_000 + (n as u64 * 7_919) % 997));
     let mut fx = with_stored(scattered);
     let mut upcoming = Upcoming::default();
@@ -127,33 +128,77 @@ fn backlog_is_read_ahead_of_its_triggers() {
         let scan = upcoming.take_scan(&fx.state);
         preloaded.push(preload(&mut fx.state, scan));
     }
-    assert_eq!(preloaded[..3], [0, TRIGGERS_AHEAD * TRIGGER, TRIGGER]);
+    assert_eq!(preloaded[..3], [0, READ_AHEAD_FACTOR * TRIGGER, TRIGGER]);
     assert_eq!(fx.state.preload_room(), PRELOADED_BYTES_MAX);
 }
 
-#[test]
-fn only_some_backlogs_are_read_ahead() {
-    let apps: Vec<String> = (0..DRAINING_FLOWS_MAX + 2)
-        .map(|n| format!("a{n}"))
-        .collect();
-    let tasks_of = |app| (0..=DRAINING_TASKS_MIN).map(move |n| task_of(app, n, 2_000));
-    let mut fx = with_stored(apps.iter().map(String::as_str).flat_map(tasks_of));
-    let mut tasks = Vec::new();
-    for (number, app) in apps.iter().enumerate() {
-        for n in 0..DRAINING_TASKS_MIN - usize::from(number == 0) {
-            let task = fx.state.task(&task_of(app, n, 0).key).unwrap().unwrap();
-            tasks.push((task.seq, FlowAction::TriggerAfterBacklog));
-        }
-    }
+/// Stores `depth` tasks for each of `flows` applications, which take turns to submit.
+fn with_interleaved_backlogs(flows: usize, depth: usize) -> Fixture {
+    let task = |n| task_of(&format!("a{}", n % flows), n / flows, 2_000);
+    with_stored((0..flows * depth).map(task))
+}
+
+fn trigger_backlog(fx: &mut Fixture, upcoming: &mut Upcoming, seqs: impl Iterator<Item = usize>) {
+    let tasks = seqs.map(|seq| (Seq(seq as u64), FlowAction::TriggerAfterBacklog));
     let trigger = TriggerFlows {
         until: Time(2_000),
         max_timeouts: 0,
-        tasks,
+        tasks: tasks.collect(),
     };
-    let mut upcoming = Upcoming::default();
-    apply_noted(&mut fx, &mut upcoming, vec![trigger.into()]);
+    apply_noted(fx, upcoming, vec![trigger.into()]);
+}
+
+/// Triggers these tasks of the backlogs, and returns the tasks that would then be read ahead.
+fn scan_after_trigger(
+    fx: &mut Fixture,
+    upcoming: &mut Upcoming,
+    seqs: impl Iterator<Item = usize>,
+) -> Vec<RecordName> {
+    trigger_backlog(fx, upcoming, seqs);
+
     let scan = upcoming.take_scan(&fx.state);
-    assert_eq!(preload(&mut fx.state, scan), DRAINING_FLOWS_MAX);
+    let listed = scan.map_or_else(Vec::new, |scan| scan.read().unwrap());
+    fx.state.missing_of(listed)
+}
+
+#[test]
+fn few_backlogs_are_read_ahead_once_one_has_drained_enough() {
+    let mut fx = with_interleaved_backlogs(FEW_FLOWS_MAX, 10 * DRAINING_TASKS_MIN);
+    let mut upcoming = Upcoming::default();
+
+    let too_few = FEW_FLOWS_MAX * (DRAINING_TASKS_MIN - 1);
+    assert_eq!(scan_after_trigger(&mut fx, &mut upcoming, 1..=too_few), []);
+
+    let names = scan_after_trigger(&mut fx, &mut upcoming, too_few + 1..=too_few + 1);
+    assert_eq!(names.len(), READ_AHEAD_FACTOR * DRAINING_TASKS_MIN);
+}
+
+#[test]
+fn many_backlogs_are_read_ahead_together_in_the_order_of_the_store() {
+    for flows in [2 * FEW_FLOWS_MAX, 256] {
+        let mut fx = with_interleaved_backlogs(flows, 5 * JOINT_SCAN_TASKS / flows);
+        let mut upcoming = Upcoming::default();
+
+        let early = scan_after_trigger(&mut fx, &mut upcoming, 1..JOINT_SCAN_TASKS);
+        assert_eq!(early, []);
+
+        let last = JOINT_SCAN_TASKS..=JOINT_SCAN_TASKS;
+        let names = scan_after_trigger(&mut fx, &mut upcoming, last);
+        let next = (JOINT_SCAN_TASKS + 1..).take(READ_AHEAD_FACTOR * JOINT_SCAN_TASKS);
+        let next = Vec::from_iter(next.map(|seq| RecordName::Seq(Seq(seq as u64))));
+        assert_eq!(names, next);
+    }
+}
+
+#[test]
+fn scan_that_is_long_overdue_covers_only_the_latest_triggers() {
+    let mut fx = with_interleaved_backlogs(1, UNSCANNED_TASKS_MAX + 10 * DRAINING_TASKS_MIN);
+    let mut upcoming = Upcoming::default();
+    trigger_backlog(&mut fx, &mut upcoming, 1..=UNSCANNED_TASKS_MAX);
+
+    let latest = (UNSCANNED_TASKS_MAX + 1..).take(DRAINING_TASKS_MIN);
+    let names = scan_after_trigger(&mut fx, &mut upcoming, latest);
+    assert_eq!(names.len(), READ_AHEAD_FACTOR * DRAINING_TASKS_MIN);
 }
 
 #[test]
