@@ -52,11 +52,13 @@ impl ExecutorContext {
         let wall_us = self.clock.wall_us();
         let wall = Time(wall_us / 1000);
         let routing = self.routing(&prepared);
+        let is_reporter_idle;
         let (decision, waited_for, lease_expiry, has_detour, is_suspected) = {
             let key = &prepared.key;
             let reference = prepared.reference;
             let monotonic = self.clock.steady();
             let mut core = self.lock();
+            is_reporter_idle = !core.attempts.has_unreported();
             let waited_for = core.wait_reason(key, reference, wall);
             let decision = core.try_start(key, reference, wall, monotonic);
             if let (StartDecision::Started, PlacementChoice::Remote(node)) =
@@ -77,7 +79,10 @@ impl ExecutorContext {
             StartDecision::Dropped => return,
             StartDecision::Deferred => return self.timer.wake(),
         }
-        self.attempt_started.notify_one();
+        if is_reporter_idle {
+            self.attempt_started.notify_one();
+        }
+
         let start = (wall, waited_for);
         let level = prepared.dispatch.level;
         let excusable = Excusable::for_attempt(&prepared);

@@ -1,5 +1,6 @@
 //! State shared by all parts of the executor.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::runtime::Handle;
@@ -47,6 +48,8 @@ pub(super) struct ExecutorContext {
     pub abandon: CancellationToken,
     /// Set once, after the node has joined the cluster.
     pub remote_nodes: OnceLock<Arc<dyn RemoteNodes>>,
+    /// A copy of [`RemoteNodes::has_peers`], which is too slow to call for every attempt.
+    has_peers: AtomicBool,
     /// Set once, after the node has joined the cluster.
     pub timer_monitor: OnceLock<LoopMonitor>,
     pub attempt_started: Notify,
@@ -76,6 +79,7 @@ impl ExecutorContext {
             deliveries: TaskTracker::new(),
             abandon: CancellationToken::new(),
             remote_nodes: OnceLock::new(),
+            has_peers: AtomicBool::new(false),
             timer_monitor: OnceLock::new(),
             attempt_started: Notify::new(),
             timer_thread: Mutex::new(None),
@@ -83,6 +87,17 @@ impl ExecutorContext {
             reporter: Mutex::new(None),
             metrics: Metrics::default(),
         }
+    }
+
+    /// Returns whether the cluster had other nodes at the last renewal of the lease.
+    pub fn has_peers(&self) -> bool {
+        self.has_peers.load(Ordering::Relaxed)
+    }
+
+    pub fn refresh_has_peers(&self) {
+        let nodes = self.remote_nodes.get();
+        let has_peers = nodes.is_some_and(|nodes| nodes.has_peers());
+        self.has_peers.store(has_peers, Ordering::Relaxed);
     }
 
     pub fn lock(&self) -> MutexGuard<'_, Core> {

@@ -48,9 +48,9 @@ impl ExecutorHooks for Executor {
     }
 
     fn renew_lease(&self, until: Duration) {
-        let has_peers = self.context.has_peers();
+        self.context.refresh_has_peers();
         let mut core = self.context.lock();
-        core.flows.set_has_peers(has_peers);
+        core.flows.set_has_peers(self.context.has_peers());
 
         let renewed = core.renew_lease(until, self.context.clock.steady());
         // Wake the timer loop if this node may start attempts again. Also wake it if attempts are

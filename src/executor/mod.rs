@@ -165,6 +165,7 @@ impl Executor {
         // Ignore the "already set" error: this is called only once, after the node has joined the
         // cluster.
         let _ = self.context.remote_nodes.set(remote_nodes);
+        self.context.refresh_has_peers();
     }
 
     /// Makes the timer loop report its rounds.

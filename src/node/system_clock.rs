@@ -1,5 +1,6 @@
 //! The system clock, with protection against wall-clock jumps. No other code reads the real clock.
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -11,6 +12,8 @@ const JUMP_THRESHOLD_US: u64 = 500_000;
 /// How long a jump must persist before it is accepted. Until then wall time is extrapolated from
 /// the monotonic clock, which gives other nodes time to detect the skew.
 const ACCEPT_JUMP_AFTER: Duration = Duration::from_secs(3);
+/// Readings that have drifted by no more than this from the last accepted one bypass the filter and its lock.
+const UNFILTERED_DRIFT_US: u64 = 1_000;
 
 /// The system's wall and monotonic clocks.
 ///
@@ -18,8 +21,11 @@ const ACCEPT_JUMP_AFTER: Duration = Duration::from_secs(3);
 /// does not fire tasks early. A single node accepts it eventually, because it has no peers to
 /// compare with.
 pub struct SystemClock {
-    read: ClockSource,
+    /// `None` for the system's clocks.
+    source: Option<ClockSource>,
     jump: Mutex<JumpFilter>,
+    /// A copy of [`JumpFilter::accepted_offset_us`].
+    accepted_offset_us: AtomicI64,
 }
 
 /// Reads the raw clocks: wall time in microseconds since the Unix epoch, and monotonic time.
@@ -34,27 +40,53 @@ struct JumpFilter {
 
 impl Default for SystemClock {
     fn default() -> SystemClock {
-        SystemClock::of(|| (wall_us(), read_monotonic()))
+        SystemClock::new(None)
     }
 }
 
 impl SystemClock {
     /// Creates a clock from a custom source of wall time (µs) and monotonic time, for simulation.
     pub fn of(read: impl Fn() -> (u64, Duration) + Send + Sync + 'static) -> SystemClock {
-        let (wall_us, monotonic) = read();
+        SystemClock::new(Some(Box::new(read)))
+    }
+
+    fn new(source: Option<ClockSource>) -> SystemClock {
+        let (wall_us, monotonic) = read_both(source.as_ref());
         let filter = JumpFilter {
             wall_us,
             monotonic,
             jumped_at: None,
         };
+
         SystemClock {
-            read: Box::new(read),
+            source,
+            accepted_offset_us: filter.accepted_offset_us().into(),
             jump: Mutex::new(filter),
         }
     }
+
+    fn read(&self) -> (u64, Duration) {
+        read_both(self.source.as_ref())
+    }
+}
+
+/// Returns how far the wall clock is ahead of the monotonic one.
+fn offset_us(wall_us: u64, monotonic: Duration) -> i64 {
+    wall_us
+        .wrapping_sub(monotonic.as_micros() as u64)
+        .cast_signed()
 }
 
 impl JumpFilter {
+    /// Returns the offset of the last consistent readings. During a jump, it matches no reading, so that the
+    /// filter sees the clock jump back.
+    fn accepted_offset_us(&self) -> i64 {
+        match self.jumped_at {
+            Some(_) => i64::MIN,
+            None => offset_us(self.wall_us, self.monotonic),
+        }
+    }
+
     /// Returns the wall time to use, given the raw readings of both clocks.
     fn read(&mut self, wall_us: u64, monotonic: Duration) -> u64 {
         let elapsed = monotonic.saturating_sub(self.monotonic).as_micros() as u64;
@@ -85,17 +117,37 @@ impl Clock for SystemClock {
     }
 
     fn wall_us(&self) -> u64 {
+        let (wall_us, monotonic) = self.read();
+        let accepted = self.accepted_offset_us.load(Ordering::Relaxed);
+        if offset_us(wall_us, monotonic).abs_diff(accepted) <= UNFILTERED_DRIFT_US {
+            return wall_us;
+        }
+
+        // The filter needs its readings in order, so they are repeated under the lock.
         let mut filter = self.jump.lock().unwrap_or_else(PoisonError::into_inner);
-        let (wall_us, monotonic) = (self.read)();
-        filter.read(wall_us, monotonic)
+        let (wall_us, monotonic) = self.read();
+        let filtered = filter.read(wall_us, monotonic);
+        self.accepted_offset_us
+            .store(filter.accepted_offset_us(), Ordering::Relaxed);
+        filtered
     }
 
     fn raw_us(&self) -> u64 {
-        (self.read)().0
+        self.read().0
     }
 
     fn steady(&self) -> Duration {
-        (self.read)().1
+        match &self.source {
+            Some(read) => read().1,
+            None => read_monotonic(),
+        }
+    }
+}
+
+fn read_both(source: Option<&ClockSource>) -> (u64, Duration) {
+    match source {
+        Some(read) => read(),
+        None => (wall_us(), read_monotonic()),
     }
 }
 
@@ -159,6 +211,24 @@ mod tests {
             );
             assert_eq!(filter.read(jumped + 3_000_000, at(4)), jumped + 3_000_000);
         }
+    }
+
+    #[test]
+    fn jump_after_a_reverted_one_is_delayed_in_full() {
+        let readings = std::sync::Arc::new(Mutex::new((10 * HOUR_US, at(0))));
+        let source = readings.clone();
+        let clock = SystemClock::of(move || *source.lock().unwrap());
+        let error_us = |seconds: u64, ahead_us: u64| {
+            let true_us = 10 * HOUR_US + seconds * 1_000_000;
+            *readings.lock().unwrap() = (true_us + ahead_us, at(seconds));
+            clock.wall_us() - true_us
+        };
+
+        assert_eq!(error_us(1, HOUR_US), 0);
+        assert_eq!(error_us(2, UNFILTERED_DRIFT_US), UNFILTERED_DRIFT_US);
+
+        assert_eq!(error_us(10, HOUR_US), UNFILTERED_DRIFT_US);
+        assert_eq!(error_us(13, HOUR_US), HOUR_US);
     }
 
     #[test]

@@ -163,8 +163,8 @@ impl AttemptTable {
 
     /// Marks the attempt as started.
     pub fn mark_started(&mut self, id: AttemptId, wall: Time, monotonic: Duration) {
-        self.set_phase(id, AttemptPhase::Started { closed: false });
         if let Some(entry) = self.entries.get_mut(&id) {
+            entry.phase = AttemptPhase::Started { closed: false };
             entry.starts = entry.starts.wrapping_add(1);
             self.unreported.push_back(Start {
                 id,

@@ -144,7 +144,10 @@ impl Connector {
 
     /// Gives new connections an [`AckDeadline`], which helps only if another node can take over.
     pub(super) fn enable_ack_deadline(&self) {
-        self.0.has_ack_deadline.store(true, Ordering::Relaxed);
+        // Every delivery calls this, and a store would take the cache line from the other cores.
+        if !self.0.has_ack_deadline.load(Ordering::Relaxed) {
+            self.0.has_ack_deadline.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Opens and closes a TCP connection to the host of `uri`, or to its proxy.

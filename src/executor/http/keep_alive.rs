@@ -5,7 +5,7 @@
 //! longest, and a connection refuses a request after its own.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use foldhash::HashMap;
@@ -74,13 +74,14 @@ impl IdleTimer {
 /// Chooses the idle timeouts of connections.
 #[derive(Default)]
 pub(super) struct KeepAlive {
-    /// When each server has last closed a connection just as it was reused.
-    early_closes: Mutex<HashMap<(Scheme, Authority), Instant>>,
+    /// When each server has last closed a connection just as it was reused. Until the first has,
+    /// responses take no lock.
+    early_closes: OnceLock<Mutex<HashMap<(Scheme, Authority), Instant>>>,
 }
 
 impl KeepAlive {
     pub fn on_early_close(&self, uri: &Uri) {
-        let mut closes = self.early_closes.lock();
+        let mut closes = self.early_closes.get_or_init(Mutex::default).lock();
         if closes.len() >= SERVERS_MAX {
             closes.clear();
         }
@@ -107,12 +108,11 @@ impl KeepAlive {
     }
 
     fn closes_early(&self, uri: &Uri) -> bool {
-        let closes = self.early_closes.lock();
-        if closes.is_empty() {
+        let Some(closes) = self.early_closes.get() else {
             return false;
-        }
+        };
 
-        let last = origin_of(uri).and_then(|origin| closes.get(&origin));
+        let last = origin_of(uri).and_then(|origin| closes.lock().get(&origin).copied());
         last.is_some_and(|at| at.elapsed() < MEMORY)
     }
 }

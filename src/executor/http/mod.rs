@@ -223,7 +223,7 @@ impl Transport {
             text: format!("timed out after {}", call.timeout),
         };
         let mut resends = Resends::default();
-        let content = match RequestContent::signed(call, &self.keyring) {
+        let content = match RequestContent::signed(call, self.user_agent.as_ref(), &self.keyring) {
             Ok(content) => content,
             Err(error) => {
                 return Ok(DeliveryResult::failed(
@@ -233,8 +233,7 @@ impl Transport {
             }
         };
         loop {
-            let request = content.to_request(call, self.user_agent.clone(), proxy);
-            let mut request = match request {
+            let mut request = match content.to_request(call, proxy) {
                 Ok(request) => request,
                 Err(error) => {
                     let text = format!("the request cannot be written: {error}");

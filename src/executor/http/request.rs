@@ -41,6 +41,8 @@ pub(super) struct RequestContent {
     bytes: Bytes,
     url: Range<usize>,
     content_length: Range<usize>,
+    /// A copy, because all cores would contend for the reference count of a shared value.
+    user_agent: Option<Range<usize>>,
     body: Range<usize>,
     header_values: [Range<usize>; HEADER_NAMES.len()],
     signatures: Option<String>,
@@ -51,6 +53,7 @@ impl RequestContent {
     /// Fails if the application has signing keys that this node cannot use.
     pub fn signed(
         call: &DeliveryRequest,
+        user_agent: Option<&HeaderValue>,
         keyring: &Keyring,
     ) -> Result<RequestContent, KeyringError> {
         let url = call.http.called_url();
@@ -60,8 +63,11 @@ impl RequestContent {
             Body::Text(text) | Body::Json(text) => text.as_bytes(),
             Body::Bytes(bytes) => &bytes[..],
         };
-        let length = url.len() + body.len() + key.app.len() + key.id.len() + HEADER_VALUES_BYTES;
-        let mut buffer = Buffer(Vec::with_capacity(length));
+        let header_bytes = key.app.len()
+            + key.id.len()
+            + user_agent.map_or(0, HeaderValue::len)
+            + HEADER_VALUES_BYTES;
+        let mut buffer = Buffer(Vec::with_capacity(url.len() + header_bytes + body.len()));
 
         let header_values = [
             buffer.push_webhook_id(call),
@@ -80,6 +86,7 @@ impl RequestContent {
         Ok(RequestContent {
             url: buffer.push(&*url),
             content_length: buffer.push_number(body.len()),
+            user_agent: user_agent.map(|value| buffer.push(value)),
             body: buffer.push(body),
             bytes: buffer.0.into(),
             header_values,
@@ -91,7 +98,6 @@ impl RequestContent {
     pub fn to_request(
         &self,
         call: &DeliveryRequest,
-        user_agent: Option<HeaderValue>,
         proxy: Option<&Proxy>,
     ) -> Result<http::Request<RequestBody>, http::Error> {
         let target = &call.http;
@@ -112,7 +118,8 @@ impl RequestContent {
             let json = const { HeaderValue::from_static("application/json") };
             headers.entry(CONTENT_TYPE).or_insert(json);
         }
-        if let Some(user_agent) = user_agent {
+        if let Some(user_agent) = &self.user_agent {
+            let user_agent = HeaderValue::from_maybe_shared(part(user_agent))?;
             headers.entry(USER_AGENT).or_insert(user_agent);
         }
         if send_length {

@@ -11,7 +11,7 @@ use encoding_rs::{Encoding, UTF_8};
 use flate2::read::{DeflateDecoder, GzDecoder, ZlibDecoder};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName, LOCATION, RETRY_AFTER};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use tokio::time::{Instant, timeout_at};
 
 use super::root_cause;
@@ -37,7 +37,12 @@ pub(super) async fn read_response(
     // Buffer enough to recognise a secret that starts in the last byte that is kept, also in UTF-16.
     let capacity = 2 * (ANSWER_KEPT_BYTES + secrets.iter().map(|s| s.len()).max().unwrap_or(0)) + 2;
     let mut start = Vec::new();
+    let is_empty = body.is_end_stream();
     let failure = loop {
+        if is_empty {
+            break None;
+        }
+
         match timeout_at(deadline, body.frame()).await {
             Err(_) => break Some(timed_out()),
             Ok(None) => break None,

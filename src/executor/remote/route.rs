@@ -84,12 +84,6 @@ impl RouteTry {
 }
 
 impl ExecutorContext {
-    pub fn has_peers(&self) -> bool {
-        self.remote_nodes
-            .get()
-            .is_some_and(|nodes| nodes.has_peers())
-    }
-
     pub fn routing(&self, prepared: &PreparedAttempt) -> Routing {
         let is_request =
             prepared.spec.is_ok() && prepared.handler().is_none() && !prepared.reference.overdue;
