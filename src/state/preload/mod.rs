@@ -12,6 +12,7 @@
 //! the reader saw that checkpoint or a later one. A rewrite of the store changes no record, so it
 //! needs no new generation.
 
+pub(super) mod drains;
 pub(super) mod upcoming;
 
 use crate::bugs::{self, Bug};

@@ -3,10 +3,11 @@
 use super::flows::next_leader_event;
 use super::*;
 use crate::state::SharedState;
-use crate::state::preload::upcoming::{
-    DRAINING_TASKS_MIN, DUE_SOON_MAX, FEW_FLOWS_MAX, JOINT_SCAN_TASKS, READ_AHEAD_FACTOR,
+use crate::state::preload::drains::{
+    COUNTED_FOR, DRAINING_TASKS_MIN, JOINT_SCAN_TASKS, OWN_SCAN_TASKS, READ_AHEAD_FACTOR,
     UNSCANNED_TASKS_MAX,
 };
+use crate::state::preload::upcoming::{DUE_SOON_MAX, RANGES_PER_STEP};
 use crate::state::preload::{IndexScan, PreloadResult, RecordName, Upcoming};
 use crate::state::table::preloaded::PRELOADED_BYTES_MAX;
 
@@ -46,9 +47,23 @@ fn read(state: &State, names: Vec<RecordName>) -> PreloadResult {
     state.begin_preload(names).read(|_| true).unwrap()
 }
 
+/// Returns the tasks that `scan` finds, unless they are in memory, and how many steps that took.
+fn run_scan(state: &State, scan: Option<IndexScan>) -> (Vec<RecordName>, usize) {
+    let Some(mut scan) = scan else {
+        return (Vec::new(), 0);
+    };
+
+    let mut steps = 0;
+    while !scan.is_complete() {
+        scan = scan.step().unwrap();
+        steps += 1;
+    }
+    (state.missing_of(&scan.into_tasks()), steps)
+}
+
 /// Preloads the tasks that `scan` finds, and returns their number.
 fn preload(state: &mut State, scan: Option<IndexScan>) -> usize {
-    let names = state.missing_of(scan.map_or_else(Vec::new, |scan| scan.read().unwrap()));
+    let (names, _) = run_scan(state, scan);
     let count = names.len();
     state.finish_preload(read(state, names));
     count
@@ -114,7 +129,7 @@ fn tasks_due_soon_are_read_unless_their_flow_is_behind() {
 
 #[test]
 fn backlog_is_read_ahead_of_its_triggers() {
-    const TRIGGER: usize = 4 * DRAINING_TASKS_MIN;
+    const TRIGGER: usize = OWN_SCAN_TASKS;
     let scattered = (0..10 * TRIGGER).map(|n| task_of("shop", n, 2_000 + (n as u64 * 7_919) % 997));
     let mut fx = with_stored(scattered);
     let mut upcoming = Upcoming::default();
@@ -132,73 +147,101 @@ fn backlog_is_read_ahead_of_its_triggers() {
     assert_eq!(fx.state.preload_room(), PRELOADED_BYTES_MAX);
 }
 
-/// Stores `depth` tasks for each of `flows` applications, which take turns to submit.
-fn with_interleaved_backlogs(flows: usize, depth: usize) -> Fixture {
-    let task = |n| task_of(&format!("a{}", n % flows), n / flows, 2_000);
-    with_stored((0..flows * depth).map(task))
+/// Stored backlogs of applications that have taken turns to submit.
+struct Backlogs {
+    fx: Fixture,
+    upcoming: Upcoming,
+    until: Time,
 }
 
-fn trigger_backlog(fx: &mut Fixture, upcoming: &mut Upcoming, seqs: impl Iterator<Item = usize>) {
-    let tasks = seqs.map(|seq| (Seq(seq as u64), FlowAction::TriggerAfterBacklog));
-    let trigger = TriggerFlows {
-        until: Time(2_000),
-        max_timeouts: 0,
-        tasks: tasks.collect(),
-    };
-    apply_noted(fx, upcoming, vec![trigger.into()]);
-}
+impl Backlogs {
+    fn new(flows: usize, depth: usize) -> Backlogs {
+        let task = |n| task_of(&format!("a{}", n % flows), n / flows, 2_000);
+        Backlogs {
+            fx: with_stored((0..flows * depth).map(task)),
+            upcoming: Upcoming::default(),
+            until: Time(2_000),
+        }
+    }
 
-/// Triggers these tasks of the backlogs, and returns the tasks that would then be read ahead.
-fn scan_after_trigger(
-    fx: &mut Fixture,
-    upcoming: &mut Upcoming,
-    seqs: impl Iterator<Item = usize>,
-) -> Vec<RecordName> {
-    trigger_backlog(fx, upcoming, seqs);
+    fn trigger(&mut self, seqs: impl Iterator<Item = usize>) -> &mut Backlogs {
+        let tasks = seqs.map(|seq| (Seq(seq as u64), FlowAction::TriggerAfterBacklog));
+        let trigger = TriggerFlows {
+            until: self.until,
+            max_timeouts: 0,
+            tasks: tasks.collect(),
+        };
+        apply_noted(&mut self.fx, &mut self.upcoming, vec![trigger.into()]);
+        self
+    }
 
-    let scan = upcoming.take_scan(&fx.state);
-    let listed = scan.map_or_else(Vec::new, |scan| scan.read().unwrap());
-    fx.state.missing_of(listed)
-}
+    fn scan(&mut self) -> (Vec<RecordName>, usize) {
+        run_scan(&self.fx.state, self.upcoming.take_scan(&self.fx.state))
+    }
 
-#[test]
-fn few_backlogs_are_read_ahead_once_one_has_drained_enough() {
-    let mut fx = with_interleaved_backlogs(FEW_FLOWS_MAX, 10 * DRAINING_TASKS_MIN);
-    let mut upcoming = Upcoming::default();
-
-    let too_few = FEW_FLOWS_MAX * (DRAINING_TASKS_MIN - 1);
-    assert_eq!(scan_after_trigger(&mut fx, &mut upcoming, 1..=too_few), []);
-
-    let names = scan_after_trigger(&mut fx, &mut upcoming, too_few + 1..=too_few + 1);
-    assert_eq!(names.len(), READ_AHEAD_FACTOR * DRAINING_TASKS_MIN);
-}
-
-#[test]
-fn many_backlogs_are_read_ahead_together_in_the_order_of_the_store() {
-    for flows in [2 * FEW_FLOWS_MAX, 256] {
-        let mut fx = with_interleaved_backlogs(flows, 5 * JOINT_SCAN_TASKS / flows);
-        let mut upcoming = Upcoming::default();
-
-        let early = scan_after_trigger(&mut fx, &mut upcoming, 1..JOINT_SCAN_TASKS);
-        assert_eq!(early, []);
-
-        let last = JOINT_SCAN_TASKS..=JOINT_SCAN_TASKS;
-        let names = scan_after_trigger(&mut fx, &mut upcoming, last);
-        let next = (JOINT_SCAN_TASKS + 1..).take(READ_AHEAD_FACTOR * JOINT_SCAN_TASKS);
-        let next = Vec::from_iter(next.map(|seq| RecordName::Seq(Seq(seq as u64))));
-        assert_eq!(names, next);
+    fn scanned_tasks(&mut self) -> usize {
+        self.scan().0.len()
     }
 }
 
 #[test]
-fn scan_that_is_long_overdue_covers_only_the_latest_triggers() {
-    let mut fx = with_interleaved_backlogs(1, UNSCANNED_TASKS_MAX + 10 * DRAINING_TASKS_MIN);
-    let mut upcoming = Upcoming::default();
-    trigger_backlog(&mut fx, &mut upcoming, 1..=UNSCANNED_TASKS_MAX);
+fn fast_backlog_is_read_ahead_without_the_slow_ones() {
+    const FLOWS: usize = 20;
+    let mut backlogs = Backlogs::new(FLOWS, 5 * OWN_SCAN_TASKS);
+    let mut fast = (1..).step_by(FLOWS);
 
-    let latest = (UNSCANNED_TASKS_MAX + 1..).take(DRAINING_TASKS_MIN);
-    let names = scan_after_trigger(&mut fx, &mut upcoming, latest);
-    assert_eq!(names.len(), READ_AHEAD_FACTOR * DRAINING_TASKS_MIN);
+    backlogs.trigger((1..=FLOWS * DRAINING_TASKS_MIN).filter(|seq| seq % FLOWS != 1));
+    backlogs.trigger(fast.by_ref().take(OWN_SCAN_TASKS - 1));
+    assert_eq!(backlogs.scanned_tasks(), 0);
+
+    backlogs.trigger(fast.take(1));
+    assert_eq!(backlogs.scanned_tasks(), READ_AHEAD_FACTOR * OWN_SCAN_TASKS);
+}
+
+#[test]
+fn many_backlogs_are_read_ahead_together_in_the_order_of_the_store() {
+    const FLOWS: usize = JOINT_SCAN_TASKS / DRAINING_TASKS_MIN;
+    let mut backlogs = Backlogs::new(FLOWS, 5 * DRAINING_TASKS_MIN);
+    assert_eq!(backlogs.trigger(1..JOINT_SCAN_TASKS).scanned_tasks(), 0);
+
+    let (names, steps) = backlogs.trigger(JOINT_SCAN_TASKS..=JOINT_SCAN_TASKS).scan();
+    let next = (JOINT_SCAN_TASKS + 1..).take(READ_AHEAD_FACTOR * JOINT_SCAN_TASKS);
+    let next = Vec::from_iter(next.map(|seq| RecordName::Seq(Seq(seq as u64))));
+    assert_eq!(names, next);
+    assert_eq!(steps, FLOWS / RANGES_PER_STEP);
+}
+
+#[test]
+fn backlogs_with_tiny_turns_are_not_read_ahead() {
+    let mut backlogs = Backlogs::new(JOINT_SCAN_TASKS / 4, DRAINING_TASKS_MIN);
+    assert_eq!(backlogs.trigger(1..=JOINT_SCAN_TASKS).scanned_tasks(), 0);
+}
+
+#[test]
+fn slow_backlog_is_not_read_ahead() {
+    let scanned_after = |pause| {
+        let mut backlogs = Backlogs::new(1, 5 * OWN_SCAN_TASKS);
+        backlogs.trigger(1..OWN_SCAN_TASKS);
+
+        backlogs.until = backlogs.until.plus(pause);
+        backlogs.trigger(OWN_SCAN_TASKS..=OWN_SCAN_TASKS);
+        backlogs.scanned_tasks()
+    };
+
+    assert_eq!(
+        scanned_after(COUNTED_FOR),
+        READ_AHEAD_FACTOR * OWN_SCAN_TASKS
+    );
+    assert_eq!(scanned_after(Span(COUNTED_FOR.0 + 1)), 0);
+}
+
+#[test]
+fn scan_that_is_long_overdue_covers_only_the_latest_triggers() {
+    let mut backlogs = Backlogs::new(1, UNSCANNED_TASKS_MAX + 10 * OWN_SCAN_TASKS);
+    backlogs.trigger(1..=UNSCANNED_TASKS_MAX);
+
+    backlogs.trigger((UNSCANNED_TASKS_MAX + 1..).take(OWN_SCAN_TASKS));
+    assert_eq!(backlogs.scanned_tasks(), READ_AHEAD_FACTOR * OWN_SCAN_TASKS);
 }
 
 #[test]

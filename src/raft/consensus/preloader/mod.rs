@@ -28,6 +28,8 @@ const ROUND_RECORDS_MAX: usize = 1_024;
 const ROUND_TIME_MAX: Duration = Duration::from_millis(20);
 /// Fewer records than this are not worth a thread and a read transaction of their own.
 const THREAD_RECORDS_MIN: usize = 4;
+/// Looking up this many tasks holds the state lock for about a millisecond.
+const LOOKUPS_PER_LOCK: usize = 4_096;
 /// A preload is given up after this time. `State::prepare` then reads what is missing.
 const PRELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -134,11 +136,20 @@ impl Preloader<'_> {
         loaded.unwrap_or(Ok(()))
     }
 
-    async fn run_scan(self, scan: IndexScan) -> Result<Vec<RecordName>, StoreFault> {
-        let turn = self.control.take_turn().await;
-        let listed = self.run(turn, move || scan.read()).await?;
-        let listed = listed.unwrap_or_default();
-        Ok(self.state.read(|state| state.missing_of(listed)))
+    async fn run_scan(self, mut scan: IndexScan) -> Result<Vec<RecordName>, StoreFault> {
+        while !scan.is_complete() {
+            let turn = self.control.take_turn().await;
+            let Some(continued) = self.run(turn, move || scan.step()).await? else {
+                return Ok(Vec::new());
+            };
+            scan = continued;
+        }
+
+        let mut names = Vec::new();
+        for listed in scan.into_tasks().chunks(LOOKUPS_PER_LOCK) {
+            names.extend(self.state.read(|state| state.missing_of(listed)));
+        }
+        Ok(names)
     }
 
     /// Reads some of the first `names`, and removes them from the queue.
