@@ -121,28 +121,24 @@ impl Chance {
     }
 
     pub fn learn_from_lulls(&mut self, rejections: Rejections, now: Duration) {
-        // If a flood from another node were put down to chance, the rate would grow without bound.
-        let share = self.lulls.accepted_share();
-        let is_flooded = if bugs::on(Bug::FloodedLullTakenForChance) {
-            self.lulls.accepted() < 0.1
-        } else {
-            share < CHANCE_SHARE_MIN
-        };
-
         // The lowest rates of all nodes together can exceed a limit, so frequent 429s are believed.
+        let share = self.lulls.accepted_share();
         let is_believed =
             rejections == Rejections::OwnRateLimit && now < self.rate_limit_believed_until;
-        let is_load = is_flooded
+        let is_load = self.lulls.accepted() < 0.1
             || (rejections != Rejections::Errors
                 && (share < RATE_LIMITED_SHARE_MIN || is_believed)
                 && !bugs::on(Bug::RateLimitTakenForChance));
 
-        // Err on the low side, because too high an estimate drives the rate down again.
-        self.expected_share = if is_load || bugs::on(Bug::UselessThrottleKept) {
-            1.0
-        } else {
-            share - 0.3 * share * (1.0 - share)
-        };
+        // This may be bad luck or another node's flood. Believing it would let the rate grow without bound.
+        let is_implausible = share < CHANCE_SHARE_MIN && !bugs::on(Bug::FloodedLullTakenForChance);
+
+        if is_load || bugs::on(Bug::UselessThrottleKept) {
+            self.expected_share = 1.0;
+        } else if !is_implausible {
+            // Err on the low side, because too high an estimate drives the rate down again.
+            self.expected_share = share - 0.3 * share * (1.0 - share);
+        }
         self.since_lull = Sample::default();
         self.lulls.sent *= LULL_DECAY;
         self.lulls.rejected *= LULL_DECAY;
@@ -154,18 +150,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_in_a_lull_are_due_to_chance_only_if_a_fifth_is_accepted() {
-        let is_chance = |rejected| {
+    fn lull_in_which_under_a_fifth_is_accepted_leaves_the_estimate_alone() {
+        let estimate_after = |earlier, rejected| {
             let mut chance = Chance::new(Duration::from_secs(10), Duration::ZERO);
+            chance.expected_share = earlier;
             chance.lulls = Sample {
                 sent: 20.0,
                 rejected,
             };
 
             chance.learn_from_lulls(Rejections::Errors, Duration::from_secs(12));
-            chance.expected_share < 1.0
+            chance.expected_share
         };
 
-        assert_eq!([16.0, 17.0].map(is_chance), [true, false]);
+        for earlier in [0.3, 1.0] {
+            assert_eq!(estimate_after(earlier, 17.0), earlier);
+            assert!(estimate_after(earlier, 16.0) < CHANCE_SHARE_MIN);
+        }
     }
 }
