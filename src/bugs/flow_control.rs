@@ -29,6 +29,12 @@ macro_rules! with_flow_control_bugs {
         UselessThrottleKept = "useless-throttle-kept",
         /// Seeded bug: the errors in a lull are put down to chance, however few requests succeed.
         FloodedLullTakenForChance = "flooded-lull-taken-for-chance",
+        /// Seeded bug: the attempts of a path class start in the order of their arrival, whatever their URLs.
+        UrlsWaitInOneLine = "urls-wait-in-one-line",
+        /// Seeded bug: a URL that has never failed stays under the throttle that others' 429s have caused.
+        HealthyUrlSharesRateLimit = "healthy-url-shares-rate-limit",
+        /// Seeded bug: a healthy URL with nothing waiting goes behind a turn of each backlog in its class.
+        QuietUrlWaitsForRound = "quiet-url-waits-for-round",
         /// Seeded bug: a path that has recovered stays under the limit of those that have not.
         RecoveredMemberStaysThrottled = "recovered-member-stays-throttled",
         /// Seeded bug: concurrency grows until requests time out in the receiver's queue.

@@ -105,6 +105,11 @@ fn tenants_that_are_down_do_not_throttle_their_path_class() {
 }
 
 #[test]
+fn quiet_tenant_does_not_wait_for_a_mailing_to_several_others() {
+    check_seeds(6, tenants::check_mailing_to_several_tenants);
+}
+
+#[test]
 fn new_tenants_get_past_those_that_are_down() {
     check_seeds(3, tenants::check_new_tenants);
 }

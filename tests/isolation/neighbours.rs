@@ -13,7 +13,7 @@ const BUSY_PERIOD: u64 = 90 * SECOND;
 const UNTRIED_WAIT_MAX: u64 = MINUTE;
 
 /// How long a node may take to find that a tenant differs from the rest of its path class.
-const TENANTS_TOLD_APART_WITHIN: u64 = 4 * SECOND;
+pub const TENANTS_TOLD_APART_WITHIN: u64 = 4 * SECOND;
 
 /// The narrowest scope that a neighbour shares with the healthy stream.
 #[derive(Clone, Copy, PartialEq)]

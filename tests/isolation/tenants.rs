@@ -5,7 +5,7 @@ use horolog::model::limits::FLOW_WINDOW_MAX;
 
 use crate::case::{Case, Verdict, require};
 use crate::full_queue::count;
-use crate::neighbours::compare_runs;
+use crate::neighbours::{TENANTS_TOLD_APART_WITHIN, compare_runs};
 use crate::workload::*;
 
 /// More tasks than one flow may have triggered.
@@ -49,6 +49,45 @@ pub fn check_down_tenants(case: &mut Case) -> Verdict {
         ..Stream::of_tenant(1, 10 * SECOND..11 * SECOND)
     };
     require_isolation(case, alone, down, SECOND)
+}
+
+/// Sends a mailing tenant by tenant, to a receiver that is slow or limits the rate of each. None of them has a
+/// large share of it.
+pub fn check_mailing_to_several_tenants(case: &mut Case) -> Verdict {
+    let (tenants, tasks) = case.pick(&[(4, 1_500), (10, 300), (30, 100), (300, 10)]);
+    let (latency, capacity) = if case.one_in(2) {
+        (500, None)
+    } else {
+        let limit = Capacity::Rate {
+            per_second: 5,
+            status: 429,
+        };
+        (30, Some(limit))
+    };
+
+    let quiet = Stream {
+        latency: Latency::Fixed(latency),
+        ..Stream::of_tenant(0, SECOND..MINUTE)
+    };
+    let alone = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![quiet],
+        endpoint: None,
+        duration: 90 * SECOND,
+    };
+
+    let mut together = alone.clone();
+    let start = 10 * SECOND + case.below(SECOND);
+    together.streams.extend((1..=tenants).map(|tenant| Stream {
+        batch: tasks,
+        latency: Latency::Fixed(latency),
+        capacity,
+        ..Stream::of_tenant(tenant, start + tenant..start + tenant + 1)
+    }));
+
+    // The first burst of 429s slows the whole class down, until the quiet tenant is set apart.
+    let allowed = SECOND + capacity.map_or(0, |_| TENANTS_TOLD_APART_WITHIN);
+    compare_runs(case, &alone, &together, allowed)
 }
 
 /// Adds a new tenant every second, while thirty keep failing and one that has left them behind succeeds.

@@ -158,6 +158,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::MinorityThrottles
         | Bug::UselessThrottleKept
         | Bug::FloodedLullTakenForChance
+        | Bug::UrlsWaitInOneLine
+        | Bug::HealthyUrlSharesRateLimit
+        | Bug::QuietUrlWaitsForRound
         | Bug::RecoveredMemberStaysThrottled
         | Bug::QueueingIgnored
         | Bug::SlotsNotShared

@@ -1,6 +1,7 @@
 //! The entries of a flow's queue.
 
 use super::ScopeId;
+use super::url_rounds::Round;
 use crate::executor::AttemptId;
 use crate::model::Time;
 
@@ -27,6 +28,8 @@ pub(in crate::executor) struct AttemptRef {
     pub offloadable: bool,
     /// The scope of its URL if that has an id, even if the attempt waits with the rest of its path class.
     pub url: Option<ScopeId>,
+    /// Set when the attempt joins a queue.
+    pub round: Round,
 }
 
 impl AttemptRef {
@@ -43,6 +46,7 @@ impl AttemptRef {
             overdue: false,
             offloadable: false,
             url: None,
+            round: Round::default(),
         }
     }
 }

@@ -10,7 +10,8 @@
 //!   line at the first closed one, and costs nothing until that gate wakes it.
 //! * What a node learns about receivers is kept by one kind of controller, which every key, path,
 //!   application and origin has (`controller/`).
-//! * URLs that differ only in ids count as one path, unless one of them stands out (`tenants/`).
+//! * URLs that differ only in ids count as one path, unless one of them stands out (`tenants/`). They
+//!   take turns in its queue (`url_rounds.rs`).
 //! * Applications are served round-robin, one delivery each. An application with 100,000 due tasks
 //!   delays another by one delivery, not by its whole queue.
 //! * An attempt that another node delivers for this one (outbound) counts against the gates here,
@@ -49,6 +50,7 @@ mod tenants;
 mod trials;
 mod turn_gates;
 mod turns;
+mod url_rounds;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -59,6 +61,7 @@ use controller::Throttle;
 use gates::Gates;
 use key::GateId;
 use tenants::Tenants;
+use url_rounds::UrlRounds;
 
 pub(super) use attempt_ref::AttemptRef;
 pub use controller::{BreakerSettings, BreakerState};
@@ -97,6 +100,8 @@ enum FlowState {
 struct Flow {
     key: Arc<FlowKey>,
     queue: VecDeque<AttemptRef>,
+    /// Only the flow of a path class with ids uses them.
+    url_rounds: UrlRounds,
     state: FlowState,
     /// Whether the newest attempt starts next instead of the oldest, while most of them fail.
     probes_newest: bool,
@@ -196,6 +201,7 @@ impl Flows {
             Flow {
                 key: Arc::new(key.clone()),
                 queue: VecDeque::new(),
+                url_rounds: UrlRounds::default(),
                 state: FlowState::Idle,
                 probes_newest: false,
                 early_turns: 0,

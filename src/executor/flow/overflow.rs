@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{App, AttemptRef, FlowHash, FlowKey, FlowLimits, FlowState, Flows};
+use super::{App, AttemptRef, FlowHash, FlowKey, FlowLimits, FlowState, Flows, url_rounds};
 use crate::model::{Seq, Span, Time};
 
 /// One application may use at most half of the queue capacity.
@@ -60,12 +60,21 @@ impl Flows {
             return false;
         }
         let max = limits.flow_queue_limit(app_limit, app.queued);
+        let url_in_class = reference.url.filter(|_| key.own_url().is_none());
+        let is_healthy = url_in_class.is_some_and(|url| self.tenants.has_last_succeeded(url));
+
         let flow = self.flow(key);
         if flow.queue.len() >= max {
             spill(&mut flow.spilled, reference);
             return false;
         }
-        flow.queue.push_back(reference);
+
+        match url_in_class {
+            Some(url) => flow
+                .url_rounds
+                .insert(&mut flow.queue, reference, url, is_healthy),
+            None => url_rounds::push_back(&mut flow.queue, reference),
+        }
         self.on_queued(key, reference);
         true
     }
@@ -73,7 +82,7 @@ impl Flows {
     /// Puts a dequeued attempt that could not start back at the front of its queue. The caller releases
     /// its permit.
     pub fn put_back(&mut self, key: &FlowKey, reference: AttemptRef) {
-        self.flow(key).queue.push_front(reference);
+        url_rounds::push_front(&mut self.flow(key).queue, reference);
         self.on_queued(key, reference);
     }
 

@@ -120,7 +120,7 @@ impl Flows {
     }
 
     /// Returns the gate at which a flow has to wait. Unless it was woken, it may not overtake the
-    /// flows that are in line.
+    /// flows that are in line. At a shared breaker, being woken by its own scope is not enough.
     pub(super) fn closed_gate(
         &mut self,
         key: &FlowKey,

@@ -6,7 +6,7 @@
 //!
 //! * It *dominates* the class: it has a large share of the attempts.
 //! * It keeps failing while the others succeed.
-//! * It succeeds while the others keep failing.
+//! * It succeeds while the others keep failing, or has done so since before their 429s throttled the class.
 
 mod recently_used;
 mod records;
@@ -42,6 +42,12 @@ pub(super) struct Tenants {
 }
 
 impl Tenants {
+    pub fn has_last_succeeded(&self, url: ScopeId) -> bool {
+        self.urls
+            .get(url)
+            .is_some_and(|record| !record.is_untried() && !record.has_failed())
+    }
+
     fn records_mut(&mut self, url: ScopeId, class: ScopeId) -> (&mut UrlRecord, &mut ClassRecord) {
         let url = self.urls.entry(url, UrlRecord::is_notable);
         (url, self.classes.entry(class, |_| false))
@@ -64,13 +70,18 @@ impl Flows {
         let class_key = key.for_class();
         let class_flow = self.flows.get(&class_key.hash);
         let queued = class_flow.map_or(0, |flow| flow.queue.len() as u32);
+        let class_scope = self.gates.scopes.get(&key.class());
+        let limited_since =
+            class_scope.and_then(|scope| scope.controller.throttle.rate_limited_since(now));
 
         let (record, class) = self.tenants.records_mut(url, key.class());
         let fails_alone = record.fails_alone() && !bugs::on(Bug::FailingUrlStaysInClass);
         let dominates = !key.kind.is_retry() && class.is_dominated_by(record, queued, now);
         let is_only_url = class.has_only(url);
+        let is_bystander = limited_since.is_some_and(|since| record.is_flawless_since(since))
+            && !bugs::on(Bug::HealthyUrlSharesRateLimit);
 
-        if fails_alone || (dominates && self.admit_dominant(key, now)) {
+        if fails_alone || is_bystander || (dominates && self.admit_dominant(key, now)) {
             self.set_apart(key, now);
         } else if !self.is_apart(url, now) {
             // The only URL of a class stays apart if it is in trouble when a second one appears.

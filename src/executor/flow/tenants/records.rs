@@ -41,6 +41,7 @@ pub(super) struct UrlRecord {
     due: Recent,
     /// How many attempts have succeeded, up to a few.
     successes: u8,
+    first_success: Option<Duration>,
     last_result: Option<LastResult>,
     pub last_failure: Option<Duration>,
     /// How long the latest attempt took.
@@ -104,6 +105,11 @@ impl UrlRecord {
 
     pub fn has_failed(&self) -> bool {
         matches!(self.last_result, Some(LastResult::Failure(_)))
+    }
+
+    /// Returns whether the URL had succeeded before `time`, and has never failed.
+    pub fn is_flawless_since(&self, time: Duration) -> bool {
+        self.last_failure.is_none() && self.first_success.is_some_and(|at| at < time)
     }
 
     pub fn fails_alone(&self) -> bool {
@@ -229,6 +235,7 @@ impl ClassRecord {
     ) {
         if is_success {
             record.successes = record.successes.saturating_add(1);
+            record.first_success.get_or_insert(now);
             record.last_result = Some(LastResult::Success(now));
             self.last_success_of_any = Some(now);
         } else {

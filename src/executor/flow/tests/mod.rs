@@ -48,16 +48,9 @@ const FAILURE: TargetFeedback = TargetFeedback {
 
 fn reference(seq: u64) -> AttemptRef {
     AttemptRef {
-        id: (Seq(seq), Fence::default()),
-        at: Time(seq),
-        released_at: Time(seq),
-        is_requeued: false,
         bytes: 100,
-        deadline: None,
-        expires_at: None,
-        overdue: false,
         offloadable: seq.is_multiple_of(2),
-        url: None,
+        ..AttemptRef::new((Seq(seq), Fence::default()), Time(seq), Time(seq))
     }
 }
 

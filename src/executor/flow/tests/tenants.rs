@@ -204,11 +204,12 @@ fn probe_is_the_first_of_1024_attempts_whose_url_has_not_failed() {
     let probe_behind = |failing: u64| {
         let mut node = Node::new();
         node.flows = flows(64, 1_024, 8_192);
-        for tenant in 0..10 {
+        for tenant in 0..failing {
             node.deliver(tenant, FAILURE);
+            node.deliver(10_000 + tenant, SUCCESS);
         }
 
-        for tenant in (0..failing).map(|attempt| attempt % 10).chain([10]) {
+        for tenant in 0..=failing {
             let (key, attempt) = node.due(tenant);
             assert!(node.flows.push(&key, attempt));
         }

@@ -194,6 +194,12 @@ impl Throttle {
             .is_some_and(|evidence| evidence.is_rate_limited)
     }
 
+    /// Returns when the limit started, if there is one and it is due to 429s.
+    pub fn rate_limited_since(&self, now: Duration) -> Option<Duration> {
+        let limit = self.active_limit(now)?;
+        self.is_due_to_429s().then_some(limit.since)
+    }
+
     /// Returns when a delivery may start, or `None` if no limit applies to it.
     pub fn admission(&self, standing: Standing, now: Duration) -> Option<Admission> {
         let limit = self.active_limit(now)?;
