@@ -72,22 +72,23 @@ impl Drains {
         }
 
         let is_joint = self.tasks >= JOINT_SCAN_TASKS;
-        let taken = self
-            .by_flow
-            .extract_if(.., |_, drain| is_joint || drain.tasks >= OWN_SCAN_TASKS);
-
         let mut ranges = Vec::new();
-        for (flow, drain) in taken {
+        self.by_flow.retain(|flow, drain| {
+            if !is_joint && drain.tasks < OWN_SCAN_TASKS {
+                return true;
+            }
+
             self.tasks -= drain.tasks;
             if drain.tasks >= DRAINING_TASKS_MIN {
                 ranges.push(IndexRange {
-                    index: Index::Flow(flow),
+                    index: Index::Flow(*flow),
                     after: drain.last,
                     until: self.until,
                     max: READ_AHEAD_FACTOR * drain.tasks,
                 });
             }
-        }
+            false
+        });
 
         self.has_fast_flow = false;
         ranges
