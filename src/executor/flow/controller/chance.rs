@@ -14,7 +14,7 @@ const HELPFUL_CUT: f64 = 1.5;
 const RATE_LIMIT_BELIEVED_FOR: Duration = Duration::from_secs(60);
 /// 429s are put down to chance only if at least this share is accepted in the lulls.
 const RATE_LIMITED_SHARE_MIN: f64 = 0.6;
-/// The same for other rejections. More of them suggest that other nodes have not slowed down yet.
+/// The same for other rejections, outside a lull or in a cluster. Other nodes may not have slowed down then.
 const CHANCE_SHARE_MIN: f64 = 0.2;
 /// A round with fewer requests says too little about the share that is accepted.
 const SAMPLE_MIN: f64 = 15.0;
@@ -66,10 +66,11 @@ pub(super) struct Chance {
     before_cut: Option<Sample>,
     first_lull_by: Duration,
     rate_limit_believed_until: Duration,
+    has_peers: bool,
 }
 
 impl Chance {
-    pub fn new(lull_period: Duration, now: Duration) -> Chance {
+    pub fn new(lull_period: Duration, has_peers: bool, now: Duration) -> Chance {
         Chance {
             expected_share: 1.0,
             lulls: Sample::default(),
@@ -77,6 +78,7 @@ impl Chance {
             before_cut: None,
             first_lull_by: now + lull_period,
             rate_limit_believed_until: now + RATE_LIMIT_BELIEVED_FOR / 2,
+            has_peers,
         }
     }
 
@@ -130,8 +132,9 @@ impl Chance {
                 && (share < RATE_LIMITED_SHARE_MIN || is_believed)
                 && !bugs::on(Bug::RateLimitTakenForChance));
 
-        // This may be bad luck or another node's flood. Believing it would let the rate grow without bound.
-        let is_implausible = share < CHANCE_SHARE_MIN && !bugs::on(Bug::FloodedLullTakenForChance);
+        // If another node's flood were put down to chance, the rate would grow without bound.
+        let is_implausible =
+            self.has_peers && share < CHANCE_SHARE_MIN && !bugs::on(Bug::FloodedLullTakenForChance);
 
         if is_load || bugs::on(Bug::UselessThrottleKept) {
             self.expected_share = 1.0;
@@ -150,22 +153,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lull_in_which_under_a_fifth_is_accepted_leaves_the_estimate_alone() {
-        let estimate_after = |earlier, rejected| {
-            let mut chance = Chance::new(Duration::from_secs(10), Duration::ZERO);
-            chance.expected_share = earlier;
+    fn node_of_a_cluster_ignores_a_lull_in_which_under_a_fifth_is_accepted() {
+        let is_ignored = |has_peers, rejected| {
+            let mut chance = Chance::new(Duration::from_secs(10), has_peers, Duration::ZERO);
+            chance.expected_share = 0.5;
             chance.lulls = Sample {
-                sent: 20.0,
+                sent: 100.0,
                 rejected,
             };
 
             chance.learn_from_lulls(Rejections::Errors, Duration::from_secs(12));
-            chance.expected_share
+            chance.expected_share == 0.5
         };
 
-        for earlier in [0.3, 1.0] {
-            assert_eq!(estimate_after(earlier, 17.0), earlier);
-            assert!(estimate_after(earlier, 16.0) < CHANCE_SHARE_MIN);
-        }
+        assert!(is_ignored(true, 81.0));
+
+        assert!(!is_ignored(true, 80.0));
+        assert!(!is_ignored(false, 81.0));
     }
 }

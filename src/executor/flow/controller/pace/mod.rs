@@ -109,7 +109,7 @@ impl Pace {
             stepped_back_at: Duration::ZERO,
             // In a cluster, it may have met another node, and all of them would overshoot together.
             is_searching: !rejected.has_peers && !bugs::on(Bug::StrayRejectionStallsGrowth),
-            chance: Chance::new(lulls::PERIOD, rejected.now),
+            chance: Chance::new(lulls::PERIOD, rejected.has_peers, rejected.now),
             lulls: Lulls::new(rejected),
             is_rate_limited: false,
             last_rejection: rejected.now,
