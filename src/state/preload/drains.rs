@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::upcoming::{Index, IndexRange};
+use super::index_range::{Index, IndexRange};
 use crate::model::{Span, Time};
 use crate::state::record::flow_index::{FlowId, Position};
 

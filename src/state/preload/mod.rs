@@ -13,6 +13,7 @@
 //! needs no new generation.
 
 pub(super) mod drains;
+mod index_range;
 pub(super) mod upcoming;
 
 use crate::bugs::{self, Bug};

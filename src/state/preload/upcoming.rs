@@ -5,6 +5,7 @@
 
 use super::RecordName;
 use super::drains::Drains;
+use super::index_range::{Index, IndexRange};
 use crate::model::limits::RETIRE_MAX;
 use crate::model::{FlowAction, LogEvent, Retire, Seq, Span, Time, TriggerFlows};
 use crate::state::apply::State;
@@ -31,20 +32,6 @@ pub(crate) struct Upcoming {
     /// How far purges have read the store, by retention class. Unlike the table's cursor, this
     /// outlasts a checkpoint, so that no scan passes over tasks that are purged already.
     purge_cursor: [Option<Position>; 2],
-}
-
-/// Up to `max` entries of an index, from the position `after` up to the time `until`.
-pub(super) struct IndexRange {
-    pub index: Index,
-    pub after: Option<Position>,
-    pub until: Time,
-    pub max: usize,
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Index {
-    Flow(FlowId),
-    Finished(RetentionClass),
 }
 
 /// Ranges of the store's indexes that any thread can read.
