@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from .node import free_port
+from .ports import free_port
 from .tls import Certificate
 from .waiting import eventually
 

@@ -2,35 +2,18 @@
 
 import json
 import os
-import random
-import socket
 import subprocess
-import threading
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
+from .ports import free_port
 from .waiting import DEADLINE, eventually
 
 BINARY = os.environ.get("HOROLOG_BIN", str(Path(__file__).parents[3] / "target/debug/horolog"))
 #: The server would read every HOROLOG_* variable as a setting.
 CLEAN_ENV = {name: value for name, value in os.environ.items() if not name.startswith("HOROLOG_")}
-#: Below the ephemeral range, so that no outgoing connection takes the port of a stopped node.
-PORTS = range(10_000, 19_000)
-
-_taken: set[int] = set()
-_lock = threading.Lock()
-
-
-def free_port() -> int:
-    with _lock:
-        while True:
-            port = random.choice(PORTS)
-            with socket.socket() as probe:
-                if port not in _taken and probe.connect_ex(("127.0.0.1", port)) != 0:
-                    _taken.add(port)
-                    return port
 
 
 def http(method: str, url: str, body: Any = None, headers: dict[str, str] | None = None) -> tuple[int, str]:

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from harness.context import Context, packaging_scenario
 from harness.driver import GRACEFUL_EXITS
-from harness.node import CLEAN_ENV, free_port, http
+from harness.node import CLEAN_ENV, http
+from harness.ports import free_port
 from harness.waiting import DEADLINE, eventually
 
 APPS = {

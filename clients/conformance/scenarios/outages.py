@@ -3,7 +3,7 @@
 import time
 
 from harness.context import Context, scenario, slow_scenario
-from harness.node import free_port
+from harness.ports import free_port
 from harness.tcp_proxy import TcpProxy
 from harness.waiting import eventually
 

@@ -4,9 +4,10 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
 import { createServer, type Server } from "node:http";
-import { connect, createServer as createSocket } from "node:net";
+import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
+import { freePort } from "./ports.js";
 
 const BINARY = resolve(process.env["HOROLOG"] ?? join(import.meta.dirname, "../../../target/debug/horolog"));
 /** Generous, because test machines are often overloaded. */
@@ -35,22 +36,6 @@ export function killOnExit(child: ChildProcess): ChildProcess {
   const kill = () => child.kill("SIGKILL");
   process.once("exit", kill);
   return child.once("exit", () => process.off("exit", kill));
-}
-
-/**
- * Stays above 10080, the highest port that `fetch` and browsers refuse, and below the ephemeral range, in which
- * another socket could take a port before the node binds it.
- */
-let nextPort = 10_081 + Math.floor(Math.random() * 9_000);
-
-export async function freePort(): Promise<number> {
-  return until("a free port", async () => {
-    const port = nextPort++;
-    const socket = createSocket().listen(port, "127.0.0.1");
-    await once(socket, "listening");
-    await new Promise((done) => socket.close(done));
-    return port;
-  });
 }
 
 /** Resolves if `port` accepts a connection. */

@@ -5,7 +5,8 @@ import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { delimiter, join } from "node:path";
-import { freePort, killOnExit, listening, until } from "./cluster.js";
+import { killOnExit, listening, until } from "./cluster.js";
+import { freePort } from "./ports.js";
 
 /** A self-signed certificate for 127.0.0.1, in a temporary directory. */
 export class Certificate {
