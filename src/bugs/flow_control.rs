@@ -475,6 +475,26 @@ macro_rules! with_flow_control_bugs {
         TrialIgnoresSlowErrors = "trial-ignores-slow-errors",
         /// Seeded bug: the burst that has led to a rate limit is taken for the size of a pool.
         BurstTakenForPool = "burst-taken-for-pool",
+        /// Seeded bug: other paths wait behind all the requests of a backlog in their receiver's queue.
+        BacklogFillsReceiversQueue = "backlog-fills-receivers-queue",
+        /// Seeded bug: a backlog stays limited although its receiver has only become slower.
+        UselessWaitLimitKept = "useless-wait-limit-kept",
+        /// Seeded bug: a backlog is cut again at once after a cut that did not shorten any wait.
+        UselessWaitLimitRepeated = "useless-wait-limit-repeated",
+        /// Seeded bug: a node that has never seen the receiver's queue empty takes the wait for normal.
+        LateNodeKeepsQueue = "late-node-keeps-queue",
+        /// Seeded bug: a backlog's limit hardly grows after its receiver's queue has emptied.
+        WaitLimitIgnoresIdleWorkers = "wait-limit-ignores-idle-workers",
+        /// Seeded bug: a backlog fills its receiver's queue again because its last cut had little effect.
+        SmallCutEndsWaitLimit = "small-cut-ends-wait-limit",
+        /// Seeded bug: a single request to a crowded receiver waits for a place only after another was rejected.
+        LoneGuestRisksRejection = "lone-guest-risks-rejection",
+        /// Seeded bug: a throttle ends because a backlog is already held for the sake of other paths.
+        WaitLimitEndsThrottle = "wait-limit-ends-throttle",
+        /// Seeded bug: requests that wait for a connection are taken for a queue in front of the workers.
+        StuckRequestsTakenForQueue = "stuck-requests-taken-for-queue",
+        /// Seeded bug: a backlog is cut although its receiver is slow to replace the connections that this closes.
+        WaitLimitClosesConnections = "wait-limit-closes-connections",
     } };
 }
 

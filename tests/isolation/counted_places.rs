@@ -160,3 +160,36 @@ pub fn check_pool_that_answers_429(case: &mut Case) -> Verdict {
     );
     Ok(())
 }
+
+/// The mailing keeps trying whether the pool has grown, and an order that arrives just then finds it full.
+pub fn check_single_orders(case: &mut Case) -> Verdict {
+    let mut runs = Runs::default();
+    let nodes = case.pick(&[1, 3]);
+    for _ in 0..RUNS {
+        let workers = case.pick(&[19, 39]);
+        let [mut mailing, mut orders] = streams(case, workers, Rejection::Unavailable);
+        mailing.latency = Latency::Between {
+            shortest: 175,
+            longest: 325,
+        };
+        orders.interval = 900 + case.below(200);
+        orders.latency = Latency::Fixed(20);
+        runs.add(case, [mailing, orders], nodes, None);
+    }
+
+    let rejected = runs.orders.iter().filter(|task| task.requests.len() > 1);
+    let (rejected, took) = (rejected.count(), runs.mailing_time);
+
+    // In a cluster, another node may take the place that an order has been handed.
+    let allowed = if nodes == 1 {
+        1
+    } else {
+        runs.orders.len() / 20
+    };
+    require!(rejected <= allowed, "{rejected} orders were rejected");
+    require!(
+        took <= MAILING_TIME * 130 / 100,
+        "the mailing took {took} ms"
+    );
+    Ok(())
+}

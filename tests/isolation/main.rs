@@ -19,6 +19,7 @@ mod handover;
 mod host;
 mod listen_queue;
 mod long_jobs;
+mod long_queue;
 mod miscounted_places;
 mod neighbours;
 mod ordered_keys;
@@ -1197,4 +1198,35 @@ fn ordered_backlogs_follow_their_own_rate_limits() {
 #[test]
 fn stray_429s_do_not_throttle_ordered_backlogs() {
     check_seeds(2, ordered_keys::check_stray_rejections);
+}
+
+#[test]
+fn orders_do_not_wait_behind_a_mailing_in_the_receivers_queue() {
+    check_seeds(5, long_queue::check_shared_workers);
+}
+
+#[test]
+fn node_that_finds_the_receivers_queue_full_shortens_it_too() {
+    check_seeds(2, long_queue::check_late_nodes);
+}
+
+#[test]
+fn backlog_takes_over_the_workers_of_one_that_has_ended() {
+    check_seeds(2, long_queue::check_mailing_that_outlasts_another);
+}
+
+#[test]
+fn receiver_that_only_gets_slower_keeps_its_concurrency() {
+    check_seeds(2, long_queue::check_slower_receiver);
+}
+
+#[test]
+fn single_orders_are_not_rejected_beside_a_mailing() {
+    check_seeds(2, counted_places::check_single_orders);
+}
+
+/// In these seeds, the quick path is slow enough for a cut while new connections still time out.
+#[test]
+fn blocked_event_loop_keeps_its_connections_in_use() {
+    replay_seeds(&[40, 195], event_loop::check_blocking_backlog);
 }

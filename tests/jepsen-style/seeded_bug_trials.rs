@@ -303,6 +303,16 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::WholeBatchIsTrial
         | Bug::OwnWorkersUnnoticed
         | Bug::BacklogIgnoresGuests
+        | Bug::BacklogFillsReceiversQueue
+        | Bug::UselessWaitLimitKept
+        | Bug::UselessWaitLimitRepeated
+        | Bug::LateNodeKeepsQueue
+        | Bug::WaitLimitIgnoresIdleWorkers
+        | Bug::WaitLimitEndsThrottle
+        | Bug::StuckRequestsTakenForQueue
+        | Bug::WaitLimitClosesConnections
+        | Bug::SmallCutEndsWaitLimit
+        | Bug::LoneGuestRisksRejection
         | Bug::BusyPoolTakenForQuota
         | Bug::OwnLimitsShareThrottle
         | Bug::LowestLimitHoldsAll

@@ -83,9 +83,10 @@ impl Claim {
         now < self.until
     }
 
-    /// Returns what a success in a place says about the path's need, unless it has errors of its own.
+    /// Returns what a success in a place says about the path's need, unless it has errors of its own or
+    /// has never been turned away.
     pub fn need(&self, now: Duration) -> Option<Need> {
-        (self.successes_needed == 0).then_some(Need {
+        (self.is_active(now) && self.successes_needed == 0).then_some(Need {
             at: now,
             rejected_at: self.rejected_at.1,
         })
@@ -119,7 +120,7 @@ impl Claim {
 
     /// Keeps up the claim for tasks with a single attempt, since trying without help could kill one.
     pub fn on_aided_success(&mut self, kind: AttemptKind, now: Duration) {
-        if kind == AttemptKind::Only {
+        if kind == AttemptKind::Only && self.is_active(now) {
             self.until = now + CLAIM_TIME;
         }
     }

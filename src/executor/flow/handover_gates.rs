@@ -14,18 +14,18 @@ use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
 
+/// A path that has not been turned away waits only if this many places become free in each second, and for
+/// each of its requests.
+const PLACES_PER_REQUEST_MIN: u32 = 5;
+
 fn may_be_full(origin: &Scope, now: Duration) -> bool {
     now < origin.crowded_until || now < origin.handover.shuts_out_until
 }
 
-/// Returns whether a path has been turned away, and another may be what keeps it out.
-fn needs_place(path: &Scope, origin: &Scope, now: Duration) -> bool {
-    let can_get_one = origin.in_flight > 0 || origin.handover.has_offer(now);
-
-    path.claim.is_active(now)
-        && is_beside_backlog(path, origin)
-        && can_get_one
-        && is_minor(path, origin)
+/// Returns whether another path may keep this one out, and has a place to give.
+fn can_get_place(path: &Scope, origin: &Scope, now: Duration) -> bool {
+    let has_place = origin.in_flight > 0 || origin.handover.has_offer(now);
+    is_beside_backlog(path, origin) && has_place && is_minor(path, origin)
 }
 
 /// Records the result of a delivery that has not been handed anything.
@@ -82,7 +82,10 @@ impl Flows {
             return Some(gate);
         }
 
-        if is_full && needs_place(path, origin, now) {
+        if is_full
+            && can_get_place(path, origin, now)
+            && (path.claim.is_active(now) || self.waits_as_precaution(key, path, origin, now))
+        {
             return wait_for(path, GateKind::Place, origin.handover.has_offer(now));
         }
 
@@ -94,6 +97,31 @@ impl Flows {
             id: key.origin().gate(GateKind::Handover),
             admission: Admission::At(paused_until),
         })
+    }
+
+    /// Returns whether a single request waits for a place although its path has not been turned away. Finding
+    /// out that it needs one would cost it more than the wait.
+    fn waits_as_precaution(
+        &self,
+        key: &FlowKey,
+        path: &Scope,
+        origin: &Scope,
+        now: Duration,
+    ) -> bool {
+        let queued = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
+        let is_single = path.in_flight == 0
+            && queued <= 1
+            && path.controller.throttle.backlogs() == 0
+            && !key.is_ordered();
+
+        let own_rate = path.controller.throttle.successes_per_second(now);
+        let total_rate = origin.controller.throttle.successes_per_second(now);
+        let are_places_plentiful = total_rate >= PLACES_PER_REQUEST_MIN * own_rate.max(1);
+
+        is_single
+            && now < origin.crowded_until
+            && are_places_plentiful
+            && !bugs::on(Bug::LoneGuestRisksRejection)
     }
 
     /// Returns until when a flow may wait. One that has not caught up within its patience waits no more.

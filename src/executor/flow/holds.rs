@@ -214,6 +214,13 @@ impl Flows {
                 "requests start a few milliseconds apart, in case the receiver has no room for them all".to_owned(),
                 "If it has too few workers, limit it with `horolog endpoint set --concurrency`.",
             ),
+            (GateKind::Wait, _) => (
+                format!(
+                    "other paths have had to wait behind these requests in the receiver's queue, so they go {} at a time",
+                    self.gates.wait_limit(key, now).unwrap_or(1)
+                ),
+                "Give the receiver more workers.",
+            ),
             (GateKind::Connections, _) => (
                 format!(
                     "the receiver is too busy to accept new connections, so requests like these go {} at a time",
@@ -318,6 +325,7 @@ fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
         GateKind::Breaker(_) => DeliveryHold::OUTAGE,
         GateKind::Throttle
         | GateKind::Flood
+        | GateKind::Wait
         | GateKind::Connections
         | GateKind::ListenQueue
         | GateKind::Guests

@@ -72,6 +72,8 @@ pub(super) enum GateKind {
     Throttle,
     /// The few milliseconds between requests that might otherwise flood a full queue.
     Flood,
+    /// The concurrency at which a backlog keeps other paths from waiting in their receiver.
+    Wait,
     /// `callbacks.per_target`.
     Slots,
     /// The part of the slots that attempts may hold if they will probably hang.

@@ -51,6 +51,8 @@ mod trials;
 mod turn_gates;
 mod turns;
 mod url_rounds;
+mod wait_gate;
+mod wait_limit;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -8,6 +8,7 @@ use super::handover::Grant;
 use super::key::{GateKind, ScopeId};
 use super::ordered_keys::suggests_backlog;
 use super::slots::HEADROOM_DIVISOR;
+use super::target_feedback::Signal;
 use super::trials::Occupancy;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::model::{Seq, Time};
@@ -147,6 +148,10 @@ impl Flows {
         let signal = feedback.signal();
         if let Some(url) = permit.url {
             self.on_url_result(key, url, &feedback, now.1);
+        }
+
+        if signal == Signal::Success {
+            self.watch_waits(key, feedback.took, now.1);
         }
 
         let lateness = || now.0.since(permit.due).std().saturating_sub(feedback.took);

@@ -208,6 +208,13 @@ impl Flows {
         };
         self.gates.on_wait(gate.id, now);
 
+        // If a throttle ended behind this limit, the backlog would flood the receiver when the limit ends.
+        if gate.id.kind == GateKind::Wait && !bugs::on(Bug::WaitLimitEndsThrottle) {
+            for other in self.gates.controller_gates(&flow.key, &self.limits, now) {
+                self.gates.on_wait(other.id, now);
+            }
+        }
+
         // Paths that only wait for each other's places keep no receiver busy.
         if !gate.id.kind.awaits_handover() && !std::mem::replace(&mut flow.is_backlog, true) {
             self.gates

@@ -81,6 +81,9 @@ impl Flows {
             {
                 view.concurrency_limit = view.concurrency_limit.min(limit as usize);
             }
+            if let Some(limit) = scope.wait_limit.as_ref().and_then(|limit| limit.size(now)) {
+                view.concurrency_limit = view.concurrency_limit.min(limit as usize);
+            }
             if *id == scope.origin {
                 (view.calls, view.failed) = breaker.window_counts(&self.limits.breaker, now);
                 view.in_flight = scope.in_flight;
@@ -186,6 +189,7 @@ impl Flows {
             && !self.is_paused(key)
             && !self.gates.is_suspect(key)
             && !self.is_slow_to_accept(key, now)
+            && self.gates.wait_limit(key, now).is_none()
             && self
                 .gates
                 .controller_gates(key, &self.limits, now)

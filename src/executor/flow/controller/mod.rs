@@ -259,7 +259,7 @@ impl Ticket {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Success {
     pub ended: Duration,
-    took: Duration,
+    pub took: Duration,
 }
 
 /// Reads no clock; callers pass in monotonic time.

@@ -23,6 +23,7 @@ use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::trials::Trials;
 use super::turns::{TurnRecord, Turns};
+use super::wait_limit::{Guest, WaitLimit};
 use super::{FlowKey, FlowLimits};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
@@ -80,6 +81,10 @@ pub(super) struct Scope {
     pub turns: Option<Box<Turns>>,
     /// Only a path's or a key's is used.
     pub turn_record: TurnRecord,
+    /// Only an origin has one.
+    pub guest: Option<Guest>,
+    /// Only a path has one.
+    pub wait_limit: Option<Box<WaitLimit>>,
     /// When the narrowest scope last started a delivery under the throttle or breaker of a wider one, or had
     /// its backlog rejected outside it.
     last_shared_turn: Duration,
@@ -184,6 +189,9 @@ impl Gates {
             if giver.is_none_or(|giver| !gate.id.is_throttle_of(giver)) {
                 visit(gate.id, gate.admission);
             }
+        }
+        if let Some(gate) = self.wait_gate(key, now) {
+            visit(gate.id, gate.admission);
         }
         self.visit_slot_gates(key, limits, now, &mut visit);
 

@@ -280,3 +280,23 @@ fn hold_names_the_busy_path_only_if_it_is_of_the_same_application() {
     assert!(evidence("mail").contains("while http://shop keeps it busy"));
     assert!(evidence("orders").contains("while another path keeps it busy"));
 }
+
+#[test]
+fn single_request_waits_as_a_precaution_if_five_places_a_second_become_free() {
+    let starts_at_once = |successes, orders| {
+        let mut crowd = Crowd::new();
+        let path = crowd.flows.gates.scopes.get_mut(&self::orders().path());
+        path.unwrap().claim.until = Duration::ZERO;
+
+        for _ in 0..successes {
+            crowd.finish_mail(200, 0);
+            crowd.start(0);
+        }
+        crowd.push_orders(orders);
+        crowd.start(0).contains(&"orders".to_owned())
+    };
+
+    assert!(starts_at_once(4, 1));
+    assert!(!starts_at_once(5, 1));
+    assert!(starts_at_once(5, 2));
+}

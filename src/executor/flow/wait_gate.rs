@@ -1,0 +1,103 @@
+//! The gate at which a backlog waits so that its receiver's queue stays short (`wait_limit/`).
+
+use std::time::Duration;
+
+use super::controller::Admission;
+use super::gates::{Gate, Gates, Scope};
+use super::key::GateKind;
+use super::place_gates::is_beside_backlog;
+use super::wait_limit::{Guest, WAIT_MAX, WaitLimit};
+use super::{FlowKey, Flows};
+use crate::bugs::{self, Bug};
+
+/// Returns whether successes that take this long account for at least half of a path's deliveries in flight.
+/// Otherwise they are overtaking the rest, which may be long jobs or be waiting for a connection.
+fn is_served_in_order(path: &Scope, took: Duration, now: Duration) -> bool {
+    let per_second = path.controller.throttle.successes_per_second(now).max(1);
+    let explained = f64::from(per_second) * took.as_secs_f64();
+
+    2.0 * explained >= path.in_flight as f64 || bugs::on(Bug::StuckRequestsTakenForQueue)
+}
+
+/// Returns whether the origin is slow to accept connections. A cut would leave some of the open ones idle until
+/// they close, and all paths need them.
+fn is_short_of_connections(origin: &Scope, now: Duration) -> bool {
+    let Some(queue) = &origin.accept_queue else {
+        return false;
+    };
+    (queue.limit(now).is_some() || queue.is_unanswered(now))
+        && !bugs::on(Bug::WaitLimitClosesConnections)
+}
+
+impl Gates {
+    /// Returns how many deliveries the flow's path may have in flight, if it has made other paths wait.
+    pub fn wait_limit(&self, key: &FlowKey, now: Duration) -> Option<u32> {
+        self.scopes.get(&key.path())?.wait_limit.as_ref()?.size(now)
+    }
+
+    /// Returns the gate of that limit.
+    pub fn wait_gate(&self, key: &FlowKey, now: Duration) -> Option<Gate> {
+        let path = self.scopes.get(&key.path())?;
+        let limit = path.wait_limit.as_ref()?;
+
+        let admission = if path.in_flight < limit.size(now)? as usize {
+            Admission::Now
+        } else {
+            Admission::At(limit.ends_at())
+        };
+        Some(Gate {
+            id: key.path().gate(GateKind::Wait),
+            admission,
+        })
+    }
+}
+
+impl Flows {
+    /// Records a success before its scopes do.
+    pub(super) fn watch_waits(&mut self, key: &FlowKey, took: Duration, now: Duration) {
+        let ids = [&key.path(), &key.origin()];
+        let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
+            return;
+        };
+        if took <= WAIT_MAX && origin.guest.is_none() && path.wait_limit.is_none() {
+            return;
+        }
+        if is_short_of_connections(origin, now) {
+            path.wait_limit = None;
+            return;
+        }
+
+        let fastest = took.min(path.controller.fastest_success.unwrap_or(took));
+        let previous = path.controller.last_success.map_or(took, |last| last.took);
+
+        // Only tasks that are a round trip late anyway can afford a cut that may prove useless.
+        let queued = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
+        let is_late = queued >= path.in_flight;
+
+        // A quick path may have workers of its own, so it replaces only its own report.
+        origin.guest.take_if(|guest| !guest.is_recent(now));
+        let is_news = took > WAIT_MAX || origin.guest.is_some_and(|guest| guest.path == key.path());
+        let is_guest = !is_late && is_beside_backlog(path, origin);
+        if is_news && is_guest && !bugs::on(Bug::BacklogFillsReceiversQueue) {
+            origin.guest = Some(Guest {
+                path: key.path(),
+                started: now.saturating_sub(took),
+                took,
+                delay: took.min(previous).saturating_sub(fastest),
+            });
+        }
+
+        let may_be_cut = is_late && is_served_in_order(path, took, now);
+        let guest = origin
+            .guest
+            .filter(|guest| may_be_cut && guest.path != key.path());
+        path.wait_limit.take_if(|limit| now >= limit.ends_at());
+        if let Some(guest) = guest {
+            path.wait_limit
+                .get_or_insert_with(|| Box::new(WaitLimit::new(fastest, guest)));
+        }
+        if let Some(limit) = &mut path.wait_limit {
+            limit.on_success(took, path.in_flight as u32, guest, now);
+        }
+    }
+}

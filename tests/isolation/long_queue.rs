@@ -1,0 +1,123 @@
+//! Orders beside a mailing, at a few workers whose queue is too long to reject anything.
+
+use horolog::model::NodeId;
+
+use crate::case::{Case, Verdict, require};
+use crate::cluster::TaskReport;
+use crate::handover::{MAILING_TIME, mailing_and_orders, run, time_to_deliver};
+use crate::workload::*;
+
+/// The nodes have this long from the start of the run to shorten the queue.
+const LEARNING_TIME: u64 = 45 * SECOND;
+
+fn streams(case: &mut Case, workers: u64, latency: u64) -> [Stream; 2] {
+    let [mailing, orders] = mailing_and_orders(workers, latency);
+    let mailing = Stream {
+        capacity: Some(Capacity::Pool {
+            workers,
+            queue: 2_048,
+        }),
+        latency: case.pick(&[
+            mailing.latency,
+            Latency::Uniform(2 * latency),
+            Latency::Exponential(5 * latency),
+        ]),
+        ..mailing
+    };
+    let orders = Stream {
+        app: case.below(2),
+        interval: case.pick(&[110, 530, 970]),
+        timeout: MINUTE,
+        ..orders
+    };
+    [mailing, orders]
+}
+
+/// Requires that nine orders in ten are answered within `limit`, once the nodes have had time to react.
+fn require_short_waits(orders: &[TaskReport], limit: u64) -> Verdict {
+    let orders = orders.iter().filter(|task| task.due >= LEARNING_TIME);
+    let mut times = Vec::from_iter(orders.map(|task| task.requests[0].end - task.due));
+    times.sort_unstable();
+
+    let time = times[times.len() * 9 / 10];
+    require!(time <= limit, "a tenth of the orders took over {time} ms");
+    Ok(())
+}
+
+/// Runs the streams, of which the orders are the last. Returns those, unless they have slowed the first one down.
+fn run_at_full_speed(
+    case: &mut Case,
+    streams: &[Stream],
+    nodes: NodeId,
+) -> Result<Vec<TaskReport>, String> {
+    let alone = time_to_deliver(&run(case, &streams[..streams.len() - 1], nodes)[0]);
+    let mut tasks = run(case, streams, nodes);
+
+    let took = time_to_deliver(&tasks[0]);
+
+    // The orders need some of the workers, and a useless cut costs about two round trips.
+    require!(
+        took <= alone * 115 / 100,
+        "the mailing took {took} ms instead of {alone}"
+    );
+    Ok(tasks.pop().unwrap())
+}
+
+pub fn check_shared_workers(case: &mut Case) -> Verdict {
+    let (workers, latency) = case.pick(&[(2, 100), (4, 200), (8, 300), (16, 500)]);
+    let [mut mailing, orders] = streams(case, workers, latency);
+    mailing.paths = 2..3 + case.below(3);
+
+    let nodes = case.pick(&[1, 3]);
+    let orders = run_at_full_speed(case, &[mailing, orders], nodes)?;
+    require_short_waits(&orders, SECOND)
+}
+
+/// Another mailing has filled the queue, so the nodes never see how quick the jobs of the second one are.
+pub fn check_late_nodes(case: &mut Case) -> Verdict {
+    let [mailing, orders] = streams(case, 4, 200);
+    let start = mailing.period.start;
+    let earlier = Stream {
+        paths: 2..3,
+        period: start - 100..start - 99,
+        batch: 160,
+        capacity: Some(Capacity::PoolOf(0)),
+        ..mailing.clone()
+    };
+
+    let orders = run_at_full_speed(case, &[mailing, earlier, orders], 3)?;
+    require_short_waits(&orders, 1_500)
+}
+
+/// Each mailing is cut to its part of the workers.
+pub fn check_mailing_that_outlasts_another(case: &mut Case) -> Verdict {
+    let [mailing, mut orders] = streams(case, 16, 500);
+    orders.period.end = case.pick(&[60, 100]) * SECOND;
+    let others = Stream {
+        paths: 2..6,
+        batch: mailing.batch / 3,
+        capacity: Some(Capacity::PoolOf(0)),
+        ..mailing.clone()
+    };
+
+    run_at_full_speed(case, &[mailing, others, orders], 1).map(drop)
+}
+
+/// There is no queue, but all jobs become slow at once, as they do when a database is busy.
+pub fn check_slower_receiver(case: &mut Case) -> Verdict {
+    let longest = case.pick(&[800, 1_500]);
+    let latency = Latency::Degrading {
+        from: 5 * SECOND + 100,
+        longest,
+    };
+
+    let nodes = case.pick(&[1, 3]);
+    let [mut mailing, mut orders] = mailing_and_orders(nodes * 56, longest);
+    orders.period.end = 2 * MAILING_TIME;
+    for stream in [&mut mailing, &mut orders] {
+        stream.capacity = None;
+        stream.latency = latency;
+    }
+
+    run_at_full_speed(case, &[mailing, orders], nodes).map(drop)
+}
