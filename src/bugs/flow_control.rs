@@ -495,6 +495,8 @@ macro_rules! with_flow_control_bugs {
         StuckRequestsTakenForQueue = "stuck-requests-taken-for-queue",
         /// Seeded bug: a backlog is cut although its receiver is slow to replace the connections that this closes.
         WaitLimitClosesConnections = "wait-limit-closes-connections",
+        /// Seeded bug: the nodes of a cluster overflow a queue every few seconds although other paths use it too.
+        NodesKeepOverflowingQueue = "nodes-keep-overflowing-queue",
     } };
 }
 

@@ -193,3 +193,32 @@ pub fn check_single_orders(case: &mut Case) -> Verdict {
     );
     Ok(())
 }
+
+/// Jobs this slow get a limit on their concurrency, and each node grows its own until the pool overflows.
+pub fn check_overflows_in_a_cluster(case: &mut Case) -> Verdict {
+    let mut runs = Runs::default();
+    for _ in 0..RUNS {
+        let latency = 350 + case.below(200);
+        let [mailing, mut orders] = mailing_and_orders(case.pick(&[30, 39]), latency);
+        orders.interval = 900 + case.below(200);
+        orders.latency = Latency::Fixed(50);
+        runs.add(case, [mailing, orders], 3, None);
+    }
+
+    // The first burst is rejected whatever the nodes do later.
+    let requests = || {
+        let all = runs.mails.iter().flat_map(|task| &task.requests);
+        all.filter(|request| request.start > 30 * SECOND)
+    };
+    let rejected = requests().filter(|request| !request.succeeded).count();
+    let (sent, took) = (requests().count(), runs.mailing_time);
+    require!(
+        100 * rejected <= 3 * sent,
+        "{rejected} of {sent} requests were rejected"
+    );
+    require!(
+        took <= MAILING_TIME * 120 / 100,
+        "the mailing took {took} ms"
+    );
+    Ok(())
+}

@@ -1230,3 +1230,8 @@ fn single_orders_are_not_rejected_beside_a_mailing() {
 fn blocked_event_loop_keeps_its_connections_in_use() {
     replay_seeds(&[40, 195], event_loop::check_blocking_backlog);
 }
+
+#[test]
+fn nodes_seldom_overflow_a_pool_that_other_paths_use() {
+    check_seeds(1, counted_places::check_overflows_in_a_cluster);
+}

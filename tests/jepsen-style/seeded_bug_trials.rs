@@ -311,6 +311,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::WaitLimitEndsThrottle
         | Bug::StuckRequestsTakenForQueue
         | Bug::WaitLimitClosesConnections
+        | Bug::NodesKeepOverflowingQueue
         | Bug::SmallCutEndsWaitLimit
         | Bug::LoneGuestRisksRejection
         | Bug::BusyPoolTakenForQuota

@@ -36,6 +36,10 @@ const SHARE_AFTER_YIELDS: f64 = 0.75;
 /// only for a path that has been rejected within this time all the same.
 const MANY_PLACES: u32 = 8;
 const REJECTION_MATTERS_FOR: Duration = Duration::from_secs(3);
+/// Beside other paths, the nodes of a cluster grow past the last overflow only at multiples of this on the wall clock.
+const PLATEAU_PERIOD_MS: u64 = 16_000;
+/// That holds for this long after another path has had a delivery in flight.
+const NEIGHBOURS_MATTER_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct QueueBound {
@@ -58,6 +62,10 @@ pub(super) struct QueueBound {
     last_yield: Duration,
     /// When another path last needed one of the places.
     last_needed: Duration,
+    /// Until when other paths count as using the queue too. Only a node of a cluster keeps track of that.
+    shared_until: Duration,
+    /// While they do, the size stays below that of the last overflow until this time.
+    plateau_until: Option<Duration>,
     rejections: RejectionExcess,
     /// The successes since the last cut or rejected first attempt, until they prove the cut.
     successes: u32,
@@ -135,6 +143,7 @@ impl QueueBound {
             if !bugs::on(Bug::DrainedQueueTakenForRateLimit) {
                 self.lowest_round_trip = self.lowest_round_trip.min(Some(self.round_trip));
             }
+            self.plan_plateau(seen);
             self.grow(concurrency.at_end, seen.now);
         }
 
@@ -253,6 +262,26 @@ impl QueueBound {
         !self.is_on_trial() && !self.has_other_errors
     }
 
+    /// Each overflow may turn away the request of another path, and in a cluster no node can prevent that by
+    /// handing over a place. The nodes therefore try for more only now and then, and all at once.
+    fn plan_plateau(&mut self, seen: &Observation) {
+        if seen.has_peers && seen.has_neighbours && !bugs::on(Bug::NodesKeepOverflowingQueue) {
+            self.shared_until = seen.now + NEIGHBOURS_MATTER_FOR;
+        }
+
+        let end = seen.wall.0.next_multiple_of(PLATEAU_PERIOD_MS);
+        self.plateau_until
+            .get_or_insert(seen.now + Duration::from_millis(end - seen.wall.0));
+    }
+
+    fn size_max(&self, now: Duration) -> u32 {
+        if now < self.shared_until && Some(now) < self.plateau_until {
+            self.size.max(9 * self.queued_at_cut / 10)
+        } else {
+            u32::MAX
+        }
+    }
+
     /// The excess over the size after the last cut doubles in each round trip, if the slots are used.
     fn grow(&mut self, in_flight: u32, now: Duration) {
         let held_from = self.last_cut.max(self.last_needed);
@@ -271,7 +300,8 @@ impl QueueBound {
             }
 
             self.lowest_round_trip.get_or_insert(self.round_trip);
-            self.size += (self.size - self.size_after_cut).max(1);
+            let step = (self.size - self.size_after_cut).max(1);
+            self.size = self.size_max(now).min(self.size + step);
             self.last_growth = now;
         }
     }
@@ -314,6 +344,7 @@ impl QueueBound {
         self.started_at_cut = concurrency.started;
         self.lowest_round_trip = None;
         self.last_cut = now;
+        self.plateau_until = None;
 
         self.rejections = RejectionExcess::default();
         self.successes = 0;

@@ -205,3 +205,25 @@ fn successful_retries_vouch_for_up_to_four_rejected_ones_beside_first_attempts()
 
     assert_eq!([0, 1, 4, 5].map(counted_after), [0, 1, 4, 4]);
 }
+
+#[test]
+fn node_beside_other_paths_grows_past_nine_tenths_only_at_a_multiple_of_16_seconds() {
+    let size_at = |has_peers, has_neighbours, last_second| {
+        let mut bound = QueueBound::new(with_in_flight(30), Duration::from_secs(1), Duration::ZERO);
+        for second in 1..=last_second {
+            let seen = Observation {
+                has_peers,
+                has_neighbours: has_neighbours && second == 1,
+                wall: crate::model::Time(1_000 * second),
+                ..result(Signal::Success, 1_000, 1_000 * second)
+            };
+            bound.on_end(&seen, with_in_flight(30));
+        }
+        bound.size
+    };
+
+    assert_eq!(size_at(true, true, 15), 27);
+    assert_eq!(size_at(true, true, 16), 34);
+    assert!(size_at(true, false, 15) > 30);
+    assert!(size_at(false, true, 15) > 30);
+}
