@@ -497,6 +497,14 @@ macro_rules! with_flow_control_bugs {
         WaitLimitClosesConnections = "wait-limit-closes-connections",
         /// Seeded bug: the nodes of a cluster overflow a queue every few seconds although other paths use it too.
         NodesKeepOverflowingQueue = "nodes-keep-overflowing-queue",
+        /// Seeded bug: deliveries that hang stop a path whose concurrency has been cut for its neighbours.
+        StuckRequestsFillWaitLimit = "stuck-requests-fill-wait-limit",
+        /// Seeded bug: a backlog that is spread over many keys counts as being on time.
+        KeyedBacklogTakenForGuest = "keyed-backlog-taken-for-guest",
+        /// Seeded bug: a limit never grows while jobs that have become slower look like a short queue.
+        SlowerJobsKeepWaitLimit = "slower-jobs-keep-wait-limit",
+        /// Seeded bug: after one quick reply, the usual latency of a backlog's jobs is taken for a queue for good.
+        QuickReplyLeavesWorkersIdle = "quick-reply-leaves-workers-idle",
     } };
 }
 

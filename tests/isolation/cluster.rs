@@ -288,6 +288,9 @@ fn endpoint(stream: &Stream, policy: KeyPolicy) -> KeepMemo {
         KeyPolicy::RatePerSecond(count) => {
             json!({ "url": url, "per_key": { "label": "key", "rate": format!("{count}/s") } })
         }
+        KeyPolicy::Concurrency(count) => {
+            json!({ "url": url, "per_key": { "label": "key", "concurrency": count } })
+        }
         KeyPolicy::Ordered => json!({ "url": url, "per_key": { "label": "key", "ordered": true } }),
         KeyPolicy::SharedConcurrency(count) => json!({ "url": url, "concurrency": count }),
         KeyPolicy::SharedRatePerSecond(count) => {

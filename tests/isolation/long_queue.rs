@@ -121,3 +121,125 @@ pub fn check_slower_receiver(case: &mut Case) -> Verdict {
 
     run_at_full_speed(case, &[mailing, orders], nodes).map(drop)
 }
+
+/// A cut has shortened the queue, and then the jobs become so slow that there is none without it either.
+pub fn check_receiver_that_gets_slower_later(case: &mut Case) -> Verdict {
+    let slow_from = 30 * SECOND + case.below(5 * SECOND);
+    let latency = Latency::Slowing {
+        from: slow_from,
+        before: 200,
+        longest: case.pick(&[700, 900, 1_100, 1_500]),
+    };
+    let [mailing, orders] = streams(case, 4, 200);
+    let mailing = Stream {
+        batch: 10_000,
+        latency,
+        capacity: Some(Capacity::GrowingPool {
+            workers: 4,
+            from: slow_from,
+        }),
+        ..mailing
+    };
+    let orders = Stream {
+        period: SECOND..3 * MINUTE,
+        latency,
+        interval: 530,
+        ..orders
+    };
+
+    let tasks = run(case, [mailing, orders], 1);
+    let requests = tasks[0].iter().flat_map(|task| &task.requests);
+    let period = 80 * SECOND..120 * SECOND;
+    let busy_time: u64 = requests
+        .filter(|request| period.contains(&request.start))
+        .map(|request| request.end - request.start)
+        .sum();
+
+    let in_flight = busy_time / (period.end - period.start);
+    require!(in_flight >= 40, "the mailing had {in_flight} in flight");
+    Ok(())
+}
+
+/// No single key of the mailing has a long queue.
+pub fn check_mailing_with_many_keys(case: &mut Case) -> Verdict {
+    let [mut mailing, mut orders] = streams(case, 4, 200);
+    mailing.keys = 0..case.pick(&[100, 200]);
+    orders.app = 1;
+
+    let policy = case.pick(&[KeyPolicy::Ordered, KeyPolicy::Concurrency(1)]);
+    let tasks = case.run(&Workload {
+        nodes: 1,
+        streams: vec![mailing, orders],
+        endpoint: Some(policy),
+        duration: 4 * MINUTE,
+    });
+    require_short_waits(&tasks[1], SECOND)
+}
+
+/// The requests of one key hang without using a worker, once the path of the mailing has been cut.
+pub fn check_key_that_hangs(case: &mut Case) -> Verdict {
+    let [mailing, mut orders] = streams(case, 4, 200);
+    orders.app = 1;
+
+    let start = 40 * SECOND + case.below(5 * SECOND);
+    let hanging = Stream {
+        keys: 1..2,
+        period: start..start + 1,
+        batch: 25,
+        attempts: 1,
+        timeout: 20 * SECOND,
+        capacity: None,
+        fault: Some(Fault {
+            failure: Failure::Hang,
+            affects: Affected::All,
+            period: FOREVER,
+        }),
+        ..mailing.clone()
+    };
+    let quiet = Stream {
+        app: mailing.app,
+        paths: mailing.paths.clone(),
+        keys: 2..20,
+        period: start..start + 30 * SECOND,
+        interval: 2 * SECOND,
+        ..orders.clone()
+    };
+
+    let tasks = case.run(&Workload {
+        nodes: 1,
+        streams: vec![mailing, hanging, quiet, orders],
+        endpoint: Some(KeyPolicy::Concurrency(50)),
+        duration: 4 * MINUTE,
+    });
+
+    let lateness = tasks[2].iter().map(TaskReport::lateness).max().unwrap();
+    require!(lateness <= SECOND, "a quiet key was {lateness} ms late");
+
+    let took = time_to_deliver(&tasks[0]);
+    require!(
+        took <= MAILING_TIME * 115 / 100,
+        "the mailing took {took} ms"
+    );
+    Ok(())
+}
+
+/// One quick reply makes all later mails seem to have queued, and the orders are as slow as the mails.
+pub fn check_misleading_quick_reply(case: &mut Case) -> Verdict {
+    let [mut mailing, mut orders] = mailing_and_orders(16, 950 + case.below(100));
+    mailing.capacity = Some(Capacity::Pool {
+        workers: 16,
+        queue: 2_048,
+    });
+    orders.latency = mailing.latency;
+    orders.interval = 2 * SECOND;
+    orders.period = 6 * SECOND..3 * MINUTE;
+
+    let quick = Stream {
+        period: SECOND..SECOND + 1,
+        batch: 1,
+        latency: Latency::Fixed(3),
+        capacity: None,
+        ..mailing.clone()
+    };
+    run_at_full_speed(case, &[mailing, quick, orders], 1).map(drop)
+}

@@ -1235,3 +1235,28 @@ fn blocked_event_loop_keeps_its_connections_in_use() {
 fn nodes_seldom_overflow_a_pool_that_other_paths_use() {
     check_seeds(1, counted_places::check_overflows_in_a_cluster);
 }
+
+#[test]
+fn limit_for_a_long_queue_ends_when_the_receiver_only_gets_slower() {
+    check_seeds(4, long_queue::check_receiver_that_gets_slower_later);
+}
+
+#[test]
+fn mailing_with_many_keys_keeps_the_receivers_queue_short() {
+    check_seeds(2, long_queue::check_mailing_with_many_keys);
+}
+
+#[test]
+fn key_that_hangs_does_not_fill_the_limit_for_a_long_queue() {
+    check_seeds(2, long_queue::check_key_that_hangs);
+}
+
+#[test]
+fn known_tenants_do_not_flood_a_rate_limit_that_they_share() {
+    check_seeds(1, tenants::check_known_tenants_at_a_shared_limit);
+}
+
+#[test]
+fn one_quick_reply_does_not_leave_workers_idle() {
+    check_seeds(2, long_queue::check_misleading_quick_reply);
+}

@@ -334,6 +334,8 @@ impl Receiver {
             }
             Latency::Degrading { from, longest } if now >= from => longest,
             Latency::Degrading { .. } => 50,
+            Latency::Slowing { from, before, .. } if now < from => before,
+            Latency::Slowing { longest, .. } => longest - of_request.below(longest / 3),
             Latency::Cold { until, longest } if now < until => {
                 longest - of_request.below(longest / 2)
             }
@@ -407,9 +409,10 @@ impl Receiver {
             Some(Capacity::Semaphore { workers }) => pool
                 .wait_for_worker(workers, 0, latency, now)
                 .map_err(|_| 429),
-            Some(Capacity::DroppingPool { workers, .. }) => {
-                pool.wait_for_worker(workers, u64::MAX, latency, now)
-            }
+            Some(Capacity::GrowingPool { from, .. }) if now >= from => Ok(0),
+            Some(
+                Capacity::DroppingPool { workers, .. } | Capacity::GrowingPool { workers, .. },
+            ) => pool.wait_for_worker(workers, u64::MAX, latency, now),
             Some(Capacity::PoolOf(_)) => unreachable!("it has been replaced by that pool"),
             Some(Capacity::Rate { per_second, status }) => {
                 pool.refill(per_second, now);

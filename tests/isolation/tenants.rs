@@ -287,3 +287,36 @@ pub fn check_backlog_of_different_urls(case: &mut Case) -> Verdict {
     };
     require_isolation(case, alone, orders, SECOND)
 }
+
+/// Every tenant has had a task before, and then gets one more. They all share one rate limit.
+pub fn check_known_tenants_at_a_shared_limit(case: &mut Case) -> Verdict {
+    const TENANTS: u64 = 2_000;
+
+    let earlier = Stream {
+        has_ids: true,
+        keys: 0..TENANTS,
+        interval: 5,
+        ..Stream::healthy(SECOND..SECOND + 5 * TENANTS)
+    };
+    let start = 30 * SECOND + case.below(SECOND);
+    let mailing = Stream {
+        period: start..start + 5 * TENANTS,
+        capacity: Some(Capacity::SmallBucket {
+            per_second: case.pick(&[30, 50]),
+            burst: 20,
+            status: 429,
+        }),
+        ..earlier.clone()
+    };
+    let tasks = case.run(&Workload {
+        nodes: 1,
+        streams: vec![earlier, mailing],
+        endpoint: None,
+        duration: 4 * MINUTE,
+    });
+
+    let requests = tasks[1].iter().flat_map(|task| &task.requests);
+    let rejected = requests.filter(|request| !request.succeeded).count() as u64;
+    require!(rejected <= TENANTS / 5, "{rejected} requests were rejected");
+    Ok(())
+}

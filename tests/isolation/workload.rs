@@ -26,6 +26,7 @@ pub struct Workload {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum KeyPolicy {
     RatePerSecond(u64),
+    Concurrency(u64),
     Ordered,
     /// The key is ignored, and the rate is that of the whole endpoint.
     SharedRatePerSecond(u64),
@@ -136,7 +137,7 @@ impl Stream {
             (Some(Failure::Hang | Failure::Ignore), _) => self.timeout,
             (_, Latency::Fixed(longest) | Latency::Uniform(longest)) => longest,
             (_, Latency::Between { longest, .. } | Latency::Exponential(longest)) => longest,
-            (_, Latency::Cold { longest, .. }) => longest,
+            (_, Latency::Cold { longest, .. } | Latency::Slowing { longest, .. }) => longest,
             (_, Latency::HeavyTailed(longest) | Latency::Degrading { longest, .. }) => longest,
         }
     }
@@ -164,6 +165,12 @@ pub enum Latency {
         from: u64,
         longest: u64,
     },
+    /// `before` at first, and from two thirds of `longest` to all of it for the requests that start at `from` or later.
+    Slowing {
+        from: u64,
+        before: u64,
+        longest: u64,
+    },
     /// Up to `longest` for the requests that start before `until`, and then 30 ms.
     Cold {
         until: u64,
@@ -189,6 +196,8 @@ pub enum Capacity {
     /// Workers that also process the requests whose caller has given up. A request that finds
     /// `queue` others waiting gets 503.
     Pool { workers: u64, queue: u64 },
+    /// Workers with an endless queue. From the given time, there are enough for all requests.
+    GrowingPool { workers: u64, from: u64 },
     /// Workers without a queue. A request that finds them all busy gets 429.
     Semaphore { workers: u64 },
     /// The pool or the rate limit of the stream with this index.

@@ -303,6 +303,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::WholeBatchIsTrial
         | Bug::OwnWorkersUnnoticed
         | Bug::BacklogIgnoresGuests
+        | Bug::StuckRequestsFillWaitLimit
+        | Bug::KeyedBacklogTakenForGuest
         | Bug::BacklogFillsReceiversQueue
         | Bug::UselessWaitLimitKept
         | Bug::UselessWaitLimitRepeated
@@ -312,6 +314,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::StuckRequestsTakenForQueue
         | Bug::WaitLimitClosesConnections
         | Bug::NodesKeepOverflowingQueue
+        | Bug::SlowerJobsKeepWaitLimit
+        | Bug::QuickReplyLeavesWorkersIdle
         | Bug::SmallCutEndsWaitLimit
         | Bug::LoneGuestRisksRejection
         | Bug::BusyPoolTakenForQuota

@@ -237,7 +237,7 @@ impl Flows {
             ),
             (GateKind::Place | GateKind::Trials, _) => (
                 format!(
-                    "the receiver has turned such requests away while {} keeps it busy, so they wait briefly for a place to become free",
+                    "the receiver has turned requests away while {} keeps it busy, so they wait briefly for a place to become free",
                     self.busiest_neighbour(key, now)
                 ),
                 "Give the receiver more workers, or limit its busy path with `horolog endpoint set --concurrency`.",

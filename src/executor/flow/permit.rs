@@ -150,12 +150,12 @@ impl Flows {
             self.on_url_result(key, url, &feedback, now.1);
         }
 
+        let lateness = now.0.since(permit.due).std().saturating_sub(feedback.took);
         if signal == Signal::Success {
-            self.watch_waits(key, feedback.took, now.1);
+            self.watch_waits(key, lateness, feedback.took, now.1);
         }
 
-        let lateness = || now.0.since(permit.due).std().saturating_sub(feedback.took);
-        let waiting = if key.is_ordered() && suggests_backlog(lateness()) {
+        let waiting = if key.is_ordered() && suggests_backlog(lateness) {
             BACKLOG_MIN
         } else if signal.is_rejection() || permit.pass.is_throttled() {
             self.backlog_length(key)

@@ -45,6 +45,8 @@ impl Round {
 pub(super) struct UrlRounds {
     latest: HashMap<ScopeId, Round>,
     kept: usize,
+    /// The URL that found the queue empty. Most queues stay that short, and so need no map.
+    first: Option<ScopeId>,
 }
 
 impl UrlRounds {
@@ -58,13 +60,19 @@ impl UrlRounds {
         is_healthy: bool,
     ) {
         let Some(current) = queue.front().map(|first| first.round) else {
-            *self = UrlRounds::default();
+            *self = UrlRounds {
+                first: Some(url),
+                ..UrlRounds::default()
+            };
             return push_back(queue, attempt);
         };
         if bugs::on(Bug::UrlsWaitInOneLine) {
             return push_back(queue, attempt);
         }
 
+        if let Some(first) = self.first.take() {
+            self.latest.insert(first, Round::default());
+        }
         if self.latest.len() >= 2 * self.kept + FORGET_AFTER_URLS {
             self.latest.retain(|_, round| *round >= current);
             self.kept = self.latest.len();
@@ -163,6 +171,15 @@ mod tests {
 
         class.add([7]);
         assert_eq!(class.take(6), [7, 1, 2, 8, 1, 2]);
+    }
+
+    #[test]
+    fn attempt_that_finds_the_queue_empty_stays_ahead_of_its_urls_next() {
+        let mut class = Class::default();
+        class.add([7, 7, 7]);
+
+        let arrivals = Vec::from_iter(class.queue.iter().map(|attempt| attempt.id.0));
+        assert_eq!(arrivals, [1, 2, 3].map(Seq));
     }
 
     #[test]

@@ -4,11 +4,16 @@ use std::time::Duration;
 
 use super::controller::Admission;
 use super::gates::{Gate, Gates, Scope};
-use super::key::GateKind;
+use super::key::{GateId, GateKind};
 use super::place_gates::is_beside_backlog;
 use super::wait_limit::{Guest, WAIT_MAX, WaitLimit};
 use super::{FlowKey, Flows};
 use crate::bugs::{self, Bug};
+
+/// The gate's timers are rounded up to this, so that there is not one for each delivery.
+const TIMER_STEP_MS: u64 = 250;
+/// A path counts as late for this many round trips after a late delivery. Its retries are on time, for example.
+const LATE_FOR_ROUNDS: u32 = 2;
 
 /// Returns whether successes that take this long account for at least half of a path's deliveries in flight.
 /// Otherwise they are overtaking the rest, which may be long jobs or be waiting for a connection.
@@ -40,21 +45,41 @@ impl Gates {
         let path = self.scopes.get(&key.path())?;
         let limit = path.wait_limit.as_ref()?;
 
-        let admission = if path.in_flight < limit.size(now)? as usize {
+        let size = limit.size(now)?;
+
+        // Other keys may have filled the limit with deliveries that hang.
+        let narrowest = self.scopes.get(&key.scopes()[0]);
+        let is_idle_key = key.key.is_some()
+            && narrowest.is_none_or(|scope| scope.in_flight == 0)
+            && !bugs::on(Bug::StuckRequestsFillWaitLimit);
+
+        let admission = if path.in_flight < size as usize {
             Admission::Now
+        } else if is_idle_key {
+            Admission::from_time(limit.next_pass(), now)
         } else {
-            Admission::At(limit.ends_at())
+            let millis = limit.next_rise(now).as_millis() as u64 + 1;
+            Admission::At(Duration::from_millis(
+                millis.next_multiple_of(TIMER_STEP_MS),
+            ))
         };
-        Some(Gate {
-            id: key.path().gate(GateKind::Wait),
-            admission,
-        })
+        let id = GateId {
+            is_main_line: !is_idle_key,
+            ..key.path().gate(GateKind::Wait)
+        };
+        Some(Gate { id, admission })
     }
 }
 
 impl Flows {
-    /// Records a success before its scopes do.
-    pub(super) fn watch_waits(&mut self, key: &FlowKey, took: Duration, now: Duration) {
+    /// Records a success before its scopes do. It has started `lateness` after it was due.
+    pub(super) fn watch_waits(
+        &mut self,
+        key: &FlowKey,
+        lateness: Duration,
+        took: Duration,
+        now: Duration,
+    ) {
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
             return;
@@ -72,7 +97,15 @@ impl Flows {
 
         // Only tasks that are a round trip late anyway can afford a cut that may prove useless.
         let queued = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
-        let is_late = queued >= path.in_flight;
+        let waiting = queued.max(path.controller.throttle.backlogs() as usize);
+        if waiting >= path.in_flight || lateness >= took.max(WAIT_MAX) {
+            path.late_until = now + LATE_FOR_ROUNDS * took;
+        }
+        let is_late = if bugs::on(Bug::KeyedBacklogTakenForGuest) {
+            queued >= path.in_flight
+        } else {
+            now < path.late_until
+        };
 
         // A quick path may have workers of its own, so it replaces only its own report.
         origin.guest.take_if(|guest| !guest.is_recent(now));

@@ -83,6 +83,8 @@ pub(super) struct Scope {
     pub turn_record: TurnRecord,
     /// Only an origin has one.
     pub guest: Option<Guest>,
+    /// Until when a path counts as being a round trip behind with its tasks.
+    pub late_until: Duration,
     /// Only a path has one.
     pub wait_limit: Option<Box<WaitLimit>>,
     /// When the narrowest scope last started a delivery under the throttle or breaker of a wider one, or had
@@ -386,6 +388,9 @@ impl Gates {
         let mut is_new_member = false;
         for (depth, id) in key.scopes().iter().enumerate() {
             let scope = self.scope_mut(key, *id);
+            if let Some(limit) = &mut scope.wait_limit {
+                limit.on_start(scope.in_flight, now);
+            }
             scope.in_flight += 1;
             pass.tickets[depth] = scope.controller.on_start(standing, &limits.breaker, now);
             standing = standing.widen(Some(&scope.controller), &limits.breaker);

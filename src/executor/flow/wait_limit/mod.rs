@@ -29,8 +29,15 @@ const PAUSE_FACTOR: u32 = 4;
 const PAUSE_ROUNDS_MAX: u32 = 512;
 /// The pause after a useless cut of a limit that has proven useful.
 const SHORT_PAUSE_ROUNDS: u32 = 4;
-/// A limit that leaves a queue still grows by this fraction in each period, so that a wrong one does not last.
-const GROWTH_DIVISOR: u32 = 8;
+/// If the latency rises by this factor despite the first cut, the queue was still filling.
+const FILLING_FACTOR: f64 = 1.25;
+/// Without a success for this many round trips, and at least this long, the deliveries in flight are stuck.
+const STUCK_AFTER_ROUNDS: u32 = 2;
+const STUCK_AFTER_MIN: Duration = Duration::from_secs(1);
+/// Keys with nothing in flight may pass the limit this many times in each round trip, and at least this often.
+const PASSES_PER_ROUND: u32 = 2;
+const PASS_INTERVAL_MAX: Duration = Duration::from_millis(300);
+/// What looks like a queue may be slower jobs. This often, a limit therefore grows until the latency rises.
 const GROWTH_PERIOD: Duration = Duration::from_secs(30);
 /// A limit ends after this long without a success, or after this many round trips if that is longer.
 const END_AFTER: Duration = Duration::from_secs(30);
@@ -89,13 +96,16 @@ struct Limit {
     trial: Option<Trial>,
     /// The latest step of growth, which doubles while there is no queue.
     step: u32,
+    /// The fastest success since the last periodic growth began, or zero if a cut has helped since.
+    latency_before_growth: Duration,
+    next_growth: Duration,
 }
 
 /// Decides how many deliveries one path may have in flight. Times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct WaitLimit {
     limit: Option<Limit>,
-    /// The fastest success since the last useless limit.
+    /// The fastest success since the last useless cut.
     lowest_latency: Duration,
     /// What the fastest success of a sample would take without a queue, according to the latest guest.
     own_latency: Duration,
@@ -103,12 +113,14 @@ pub(super) struct WaitLimit {
     measured_at: Option<Duration>,
     /// The mean latency of the latest sample.
     round_trip: Duration,
-    /// Only the deliveries that have started since the last change are sampled.
+    /// Only the deliveries that have started since the last change took effect are sampled.
     sample: Sample,
     changed_at: Duration,
     /// When the first of those started. Earlier guests have met the queue from before the change.
     settled_at: Option<Duration>,
     last_success: Duration,
+    /// When a delivery last started although the limit was reached.
+    last_pass: Duration,
     pause_rounds: u32,
     paused_until: Duration,
 }
@@ -128,9 +140,40 @@ impl WaitLimit {
         Duration::from_secs(end.as_secs())
     }
 
+    /// Stuck deliveries may use no worker, so each period without a success admits as many again.
     pub fn size(&self, now: Duration) -> Option<u32> {
-        let limit = self.limit.as_ref()?;
-        (now < self.ends_at()).then_some(limit.size)
+        let limit = self.limit.as_ref().filter(|_| now < self.ends_at())?;
+        Some(limit.size * (1 + self.periods_without_success(now)))
+    }
+
+    /// Returns when the size rises next if nothing succeeds.
+    pub fn next_rise(&self, now: Duration) -> Duration {
+        let periods = self.periods_without_success(now) + 1;
+        self.last_success + periods * self.stuck_after()
+    }
+
+    /// Returns when a key that has nothing in flight may pass the limit.
+    pub fn next_pass(&self) -> Duration {
+        self.last_pass + PASS_INTERVAL_MAX.min(self.round_trip / PASSES_PER_ROUND)
+    }
+
+    /// Records the start of a delivery that meets this many others.
+    pub fn on_start(&mut self, others: usize, now: Duration) {
+        if self.size(now).is_some_and(|size| others >= size as usize) {
+            self.last_pass = now;
+        }
+    }
+
+    fn stuck_after(&self) -> Duration {
+        if bugs::on(Bug::StuckRequestsFillWaitLimit) {
+            return END_AFTER;
+        }
+        STUCK_AFTER_MIN.max(STUCK_AFTER_ROUNDS * self.round_trip)
+    }
+
+    fn periods_without_success(&self, now: Duration) -> u32 {
+        let silence = now.saturating_sub(self.last_success);
+        (silence.as_nanos() / self.stuck_after().as_nanos()) as u32
     }
 
     /// Records a success that has left `in_flight` deliveries, including itself. `guest` is the latest one, if
@@ -142,6 +185,7 @@ impl WaitLimit {
         guest: Option<Guest>,
         now: Duration,
     ) {
+        self.make_room_for_stuck_deliveries(took, in_flight, now);
         self.last_success = now;
         self.lowest_latency = self.lowest_latency.min(took);
 
@@ -153,11 +197,30 @@ impl WaitLimit {
         }
 
         let wait = guest.and_then(|guest| self.measure_wait(guest, fastest));
-        let share = wait.map_or(0.0, |wait| self.share_to_cut(wait));
-        if share >= CUT_MIN && now >= self.paused_until {
-            self.cut(share, fastest, in_flight, now);
+        let size = in_flight.min(self.size(now).unwrap_or(u32::MAX));
+        let excess = wait.map_or(0, |wait| self.excess(size, wait));
+        if excess > 0 && now >= self.paused_until {
+            self.cut(size, excess, fastest, now);
         } else {
             self.grow(fastest, now);
+        }
+    }
+
+    /// Raises the limit if a success shows that the deliveries in flight have not been in a queue.
+    fn make_room_for_stuck_deliveries(&mut self, took: Duration, in_flight: u32, now: Duration) {
+        let Some((limit, size)) = self.limit.as_ref().zip(self.size(now)) else {
+            return;
+        };
+        if in_flight <= limit.size {
+            return;
+        }
+
+        let has_overtaken_all =
+            now >= self.changed_at + took && took < self.lowest_latency + WAIT_TARGET / 2;
+        if has_overtaken_all && !bugs::on(Bug::StuckRequestsFillWaitLimit) {
+            self.resize(limit.size + in_flight, now);
+        } else if size > limit.size {
+            self.resize(size.min(in_flight), now);
         }
     }
 
@@ -184,13 +247,25 @@ impl WaitLimit {
         let Some(limit) = &mut self.limit else {
             return true;
         };
+        limit.latency_before_growth = limit.latency_before_growth.min(fastest);
         limit.is_proven |= fastest < limit.initial_latency / 2;
 
         let Some(trial) = limit.trial.take() else {
             return true;
         };
         if fastest <= trial.latency_max || bugs::on(Bug::UselessWaitLimitKept) {
+            limit.latency_before_growth = Duration::ZERO;
             return true;
+        }
+
+        if !limit.is_proven && fastest > limit.initial_latency.mul_f64(FILLING_FACTOR) {
+            limit.initial_latency = fastest;
+            return true;
+        }
+
+        // The path's jobs may be slower than those that it had earlier.
+        if !bugs::on(Bug::QuickReplyLeavesWorkersIdle) {
+            self.lowest_latency = fastest;
         }
 
         // Among several backlogs, the cut of a small one has little effect although there is a queue.
@@ -201,7 +276,6 @@ impl WaitLimit {
         }
 
         self.resize(u32::MAX, now);
-        self.lowest_latency = fastest;
         self.pause_rounds =
             (PAUSE_FACTOR * self.pause_rounds).clamp(PAUSE_ROUNDS, PAUSE_ROUNDS_MAX);
         if !bugs::on(Bug::UselessWaitLimitRepeated) {
@@ -228,28 +302,30 @@ impl WaitLimit {
         Some(wait)
     }
 
-    /// At the same throughput, the concurrency is proportional to the latency (Little's law).
-    fn share_to_cut(&self, wait: Duration) -> f64 {
+    /// Returns how many of `size` deliveries to cut. At the same throughput, their number is proportional to
+    /// the latency (Little's law).
+    fn excess(&self, size: u32, wait: Duration) -> u32 {
         if wait <= WAIT_MAX {
-            return 0.0;
+            return 0;
         }
-        (wait - WAIT_TARGET).div_duration_f64(self.round_trip)
+
+        let share = (wait - WAIT_TARGET).div_duration_f64(self.round_trip);
+        if share < CUT_MIN {
+            return 0;
+        }
+        (share * f64::from(size)) as u32
     }
 
-    fn cut(&mut self, share: f64, fastest: Duration, in_flight: u32, now: Duration) {
-        let size_before = in_flight.min(self.size(now).unwrap_or(u32::MAX));
-        let removed = (share * f64::from(size_before)) as u32;
-        if removed == 0 {
-            return;
-        }
-
+    fn cut(&mut self, size_before: u32, removed: u32, fastest: Duration, now: Duration) {
         let limit = self.limit.get_or_insert(Limit {
-            size: in_flight,
-            initial_size: in_flight,
+            size: size_before,
+            initial_size: size_before,
             initial_latency: fastest,
             is_proven: false,
             trial: None,
             step: 0,
+            latency_before_growth: Duration::ZERO,
+            next_growth: now + GROWTH_PERIOD,
         });
         let expected_fall = self.round_trip * removed / size_before;
         limit.trial = Some(Trial {
@@ -258,7 +334,8 @@ impl WaitLimit {
         });
         limit.step = 0;
 
-        self.resize(size_before - removed, now);
+        // The keys that pass the limit while the queue drains would hide the effect.
+        self.resize(size_before - removed, now + expected_fall);
     }
 
     fn grow(&mut self, fastest: Duration, now: Duration) {
@@ -273,35 +350,32 @@ impl WaitLimit {
             self.lowest_latency
         };
 
+        if now >= limit.next_growth && !bugs::on(Bug::SlowerJobsKeepWaitLimit) {
+            limit.latency_before_growth = fastest;
+            limit.next_growth = now + GROWTH_PERIOD;
+        }
+
         // The fastest of a few long jobs varies even without a queue.
         let noise = WAIT_TARGET / 2 + self.round_trip / 10;
-        let has_queue =
-            fastest >= own_latency + noise || bugs::on(Bug::WaitLimitIgnoresIdleWorkers);
-        limit.step = if has_queue {
-            0
-        } else {
-            (2 * limit.step).max(1)
-        };
-
-        let size = if !has_queue {
-            limit.size + limit.step
-        } else if now < self.changed_at + GROWTH_PERIOD {
+        let has_queue = fastest >= own_latency.max(limit.latency_before_growth) + noise;
+        if has_queue || bugs::on(Bug::WaitLimitIgnoresIdleWorkers) {
+            limit.step = 0;
             return;
-        } else if limit.is_proven {
-            limit.size + limit.size.div_ceil(GROWTH_DIVISOR)
-        } else {
-            limit.initial_size
-        };
+        }
+
+        limit.step = (2 * limit.step).max(1);
+        let size = limit.size + limit.step;
         self.resize(size, now);
     }
 
-    fn resize(&mut self, size: u32, now: Duration) {
+    /// Sets the size, which takes full effect at the given time.
+    fn resize(&mut self, size: u32, effective_at: Duration) {
         self.limit.take_if(|limit| size >= limit.initial_size);
         if let Some(limit) = &mut self.limit {
             limit.size = size;
         }
 
-        self.changed_at = now;
+        self.changed_at = effective_at;
         self.settled_at = None;
     }
 }

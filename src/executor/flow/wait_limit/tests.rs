@@ -30,8 +30,9 @@ impl Path {
 
     /// Completes a sample whose deliveries all start now, beside a guest with this wait. Returns the size.
     fn round(&mut self, latency: u64, wait: Option<u64>) -> Option<u32> {
+        let in_flight = self.limit.limit.as_ref().map_or(SLOTS, |limit| limit.size);
+        self.now = self.now.max(self.limit.changed_at);
         let guest = wait.map(|wait| guest(self.now, wait));
-        let in_flight = self.limit.size(self.now).unwrap_or(SLOTS);
 
         self.now += millis(latency);
         for _ in 0..SAMPLE_SIZE {
@@ -101,9 +102,45 @@ fn useless_limits_are_32_to_512_round_trips_apart() {
 fn useless_cut_of_a_proven_limit_is_undone_for_four_round_trips() {
     let mut path = Path::limited();
 
-    assert_eq!(path.round(1_000, Some(800)), Some(5));
-    assert_eq!(path.round(1_000, Some(800)), Some(9));
-    assert_eq!(path.rounds_until_change(1_000, Some(800)), 4);
+    let sizes = [(); 6].map(|()| path.round(1_000, Some(800)));
+    assert_eq!(sizes, [5, 9, 9, 9, 9, 5].map(Some));
+}
+
+#[test]
+fn first_cut_is_kept_if_the_latency_has_still_risen_by_a_quarter() {
+    let size_after = |latency| {
+        let mut path = Path::new();
+        assert_eq!(path.round(2_000, Some(1_250)), Some(28));
+        path.round(latency, None)
+    };
+
+    assert_eq!(size_after(2_499), None);
+    assert_eq!(size_after(2_501), Some(28));
+}
+
+#[test]
+fn each_second_without_a_success_admits_as_many_again() {
+    let mut path = Path::limited();
+    let sizes = [999, 1_000, 2_000].map(|silence| path.limit.size(path.now + millis(silence)));
+    assert_eq!(sizes, [9, 18, 27].map(Some));
+
+    path.now += millis(1_200);
+    path.limit.on_success(millis(450), 15, None, path.now);
+    assert_eq!(path.limit.size(path.now), Some(15));
+}
+
+#[test]
+fn deliveries_that_a_success_has_overtaken_without_a_wait_no_longer_count() {
+    let size_after = |took, in_flight| {
+        let mut path = Path::limited();
+        path.limit
+            .on_success(millis(took), in_flight, None, path.now);
+        path.limit.size(path.now)
+    };
+
+    assert_eq!(size_after(324, 10), Some(19));
+    assert_eq!(size_after(325, 10), Some(9));
+    assert_eq!(size_after(324, 9), Some(9));
 }
 
 #[test]
@@ -116,15 +153,14 @@ fn limit_grows_ever_faster_without_a_queue_until_it_ends() {
 }
 
 #[test]
-fn limit_grows_by_an_eighth_after_30_seconds_or_ends_if_it_is_unproven() {
-    let mut proven = Path::limited();
-    assert_eq!(proven.rounds_until_change(500, Some(300)), 60);
-    assert_eq!(proven.limit.size(proven.now), Some(11));
+fn limit_grows_every_30_seconds_until_the_latency_rises() {
+    let mut path = Path::limited();
+    let cut_at = millis(2_800);
+    path.rounds_until_change(500, Some(300));
+    assert_eq!((path.now - cut_at).as_secs(), 30);
 
-    let mut unproven = Path::new();
-    assert_eq!(unproven.round(2_000, Some(1_250)), Some(28));
-    assert_eq!(unproven.rounds_until_change(1_000, Some(300)), 30);
-    assert_eq!(unproven.limit.size(unproven.now), None);
+    assert_eq!(path.round(600, Some(400)), Some(12));
+    assert_eq!(path.round(700, Some(500)), Some(12));
 }
 
 #[test]
@@ -136,4 +172,19 @@ fn limit_ends_30_seconds_or_four_round_trips_after_the_last_success() {
         assert!(path.limit.size(millis(end - 1)).is_some());
         assert_eq!(path.limit.size(millis(end)), None);
     }
+}
+
+#[test]
+fn limit_may_be_passed_twice_in_each_round_trip_and_every_300_milliseconds() {
+    let mut path = Path::limited();
+
+    path.limit.on_start(8, path.now);
+    assert!(path.limit.next_pass() <= path.now);
+
+    path.limit.on_start(9, path.now);
+    assert_eq!(path.limit.next_pass(), path.now + millis(225));
+
+    path.round(800, Some(400));
+    path.limit.on_start(9, path.now);
+    assert_eq!(path.limit.next_pass(), path.now + millis(300));
 }
