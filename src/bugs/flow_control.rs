@@ -505,6 +505,8 @@ macro_rules! with_flow_control_bugs {
         SlowerJobsKeepWaitLimit = "slower-jobs-keep-wait-limit",
         /// Seeded bug: after one quick reply, the usual latency of a backlog's jobs is taken for a queue for good.
         QuickReplyLeavesWorkersIdle = "quick-reply-leaves-workers-idle",
+        /// Seeded bug: a quick path that is catching up is cut for the slow one whose jobs have delayed it.
+        QuickPathCutForSlowOne = "quick-path-cut-for-slow-one",
     } };
 }
 

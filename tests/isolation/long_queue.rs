@@ -237,7 +237,7 @@ pub fn check_misleading_quick_reply(case: &mut Case) -> Verdict {
     let quick = Stream {
         period: SECOND..SECOND + 1,
         batch: 1,
-        latency: Latency::Fixed(3),
+        latency: Latency::Fixed(30),
         capacity: None,
         ..mailing.clone()
     };

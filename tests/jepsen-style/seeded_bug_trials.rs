@@ -316,6 +316,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::NodesKeepOverflowingQueue
         | Bug::SlowerJobsKeepWaitLimit
         | Bug::QuickReplyLeavesWorkersIdle
+        | Bug::QuickPathCutForSlowOne
         | Bug::SmallCutEndsWaitLimit
         | Bug::LoneGuestRisksRejection
         | Bug::BusyPoolTakenForQuota

@@ -14,6 +14,8 @@ use crate::bugs::{self, Bug};
 const TIMER_STEP_MS: u64 = 250;
 /// A path counts as late for this many round trips after a late delivery. Its retries are on time, for example.
 const LATE_FOR_ROUNDS: u32 = 2;
+/// A path that has been quicker than this is not cut for a slower one, whose jobs are what it waits for itself.
+const LIGHT_LATENCY: Duration = Duration::from_millis(25);
 
 /// Returns whether successes that take this long account for at least half of a path's deliveries in flight.
 /// Otherwise they are overtaking the rest, which may be long jobs or be waiting for a connection.
@@ -93,6 +95,7 @@ impl Flows {
         }
 
         let fastest = took.min(path.controller.fastest_success.unwrap_or(took));
+        let is_light = fastest < LIGHT_LATENCY;
         let previous = path.controller.last_success.map_or(took, |last| last.took);
 
         // Only tasks that are a round trip late anyway can afford a cut that may prove useless.
@@ -117,13 +120,15 @@ impl Flows {
                 started: now.saturating_sub(took),
                 took,
                 delay: took.min(previous).saturating_sub(fastest),
+                is_light,
             });
         }
 
         let may_be_cut = is_late && is_served_in_order(path, took, now);
         let guest = origin
             .guest
-            .filter(|guest| may_be_cut && guest.path != key.path());
+            .filter(|guest| may_be_cut && guest.path != key.path())
+            .filter(|guest| guest.is_light || !is_light || bugs::on(Bug::QuickPathCutForSlowOne));
         path.wait_limit.take_if(|limit| now >= limit.ends_at());
         if let Some(guest) = guest {
             path.wait_limit

@@ -51,6 +51,8 @@ pub(super) struct Guest {
     pub took: Duration,
     /// How much longer both it and the previous one took than the fastest success of the path.
     pub delay: Duration,
+    /// Whether the jobs of the path need hardly any of a worker's time.
+    pub is_light: bool,
 }
 
 impl Guest {

@@ -57,6 +57,7 @@ fn guest(started: Duration, wait: u64) -> Guest {
         started,
         took: millis(wait),
         delay: millis(wait),
+        is_light: true,
     }
 }
 
