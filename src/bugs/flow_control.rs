@@ -507,6 +507,22 @@ macro_rules! with_flow_control_bugs {
         QuickReplyLeavesWorkersIdle = "quick-reply-leaves-workers-idle",
         /// Seeded bug: a quick path that is catching up is cut for the slow one whose jobs have delayed it.
         QuickPathCutForSlowOne = "quick-path-cut-for-slow-one",
+        /// Seeded bug: a cut that seemed useless is not repeated although the latency has risen since it was undone.
+        MisjudgedCutNotRepeated = "misjudged-cut-not-repeated",
+        /// Seeded bug: the quick replies of one backend hide the queue of another.
+        QuickBackendHidesQueue = "quick-backend-hides-queue",
+        /// Seeded bug: any mix of short and long jobs is taken for the queue of one backend.
+        VariedJobsTakenForQueue = "varied-jobs-taken-for-queue",
+        /// Seeded bug: a backlog keeps its concurrency although its requests time out in the queue of one backend.
+        SlowBackendKeepsTimingOut = "slow-backend-keeps-timing-out",
+        /// Seeded bug: tasks that hang are taken for the queue of one backend.
+        HangsTakenForSlowBackend = "hangs-taken-for-slow-backend",
+        /// Seeded bug: the limit for the queue of one backend grows in doubling steps.
+        WaitLimitOutgrowsSlowBackend = "wait-limit-outgrows-slow-backend",
+        /// Seeded bug: each success of a burst is replaced although the receiver's queue is longer than the timeout.
+        BurstToppedUpPastTimeout = "burst-topped-up-past-timeout",
+        /// Seeded bug: the limit for such a burst ends although its requests have begun to time out.
+        BurstRepeatedAfterTimeouts = "burst-repeated-after-timeouts",
     } };
 }
 

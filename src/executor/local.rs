@@ -41,6 +41,7 @@ enum UnusableTarget {
 /// A delivery in flight.
 struct InFlightDelivery<'a> {
     future: BoxFuture<'a, Result<DeliveryResult, RouteError>>,
+    timeout: Span,
     #[cfg(feature = "otlp")]
     span: Option<AttemptSpan>,
 }
@@ -143,6 +144,7 @@ impl ExecutorContext {
         let took = self.clock.steady().saturating_sub(sent_at);
         let feedback = TargetFeedback {
             lost,
+            timeout: in_flight.timeout.std(),
             ..outcome::feedback(&delivered, rules, took)
         };
         let event = report.delivered(
@@ -220,6 +222,7 @@ impl ExecutorContext {
         };
         Ok(InFlightDelivery {
             future,
+            timeout,
             #[cfg(feature = "otlp")]
             span,
         })

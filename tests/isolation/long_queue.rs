@@ -8,7 +8,7 @@ use crate::handover::{MAILING_TIME, mailing_and_orders, run, time_to_deliver};
 use crate::workload::*;
 
 /// The nodes have this long from the start of the run to shorten the queue.
-const LEARNING_TIME: u64 = 45 * SECOND;
+pub const LEARNING_TIME: u64 = 45 * SECOND;
 
 fn streams(case: &mut Case, workers: u64, latency: u64) -> [Stream; 2] {
     let [mailing, orders] = mailing_and_orders(workers, latency);
@@ -34,7 +34,7 @@ fn streams(case: &mut Case, workers: u64, latency: u64) -> [Stream; 2] {
 }
 
 /// Requires that nine orders in ten are answered within `limit`, once the nodes have had time to react.
-fn require_short_waits(orders: &[TaskReport], limit: u64) -> Verdict {
+pub fn require_short_waits(orders: &[TaskReport], limit: u64) -> Verdict {
     let orders = orders.iter().filter(|task| task.due >= LEARNING_TIME);
     let mut times = Vec::from_iter(orders.map(|task| task.requests[0].end - task.due));
     times.sort_unstable();
@@ -45,7 +45,7 @@ fn require_short_waits(orders: &[TaskReport], limit: u64) -> Verdict {
 }
 
 /// Runs the streams, of which the orders are the last. Returns those, unless they have slowed the first one down.
-fn run_at_full_speed(
+pub fn run_at_full_speed(
     case: &mut Case,
     streams: &[Stream],
     nodes: NodeId,
@@ -242,4 +242,24 @@ pub fn check_misleading_quick_reply(case: &mut Case) -> Verdict {
         ..mailing.clone()
     };
     run_at_full_speed(case, &[mailing, quick, orders], 1).map(drop)
+}
+
+/// The first requests of a mailing are more than the workers can serve before they time out.
+pub fn check_queue_longer_than_timeout(case: &mut Case) -> Verdict {
+    let (workers, latency) = case.pick(&[(8, 2 * SECOND), (4, SECOND)]);
+    let [mut mailing, mut orders] = streams(case, workers, latency);
+    mailing.timeout = 10 * SECOND;
+    mailing.latency = Latency::Between {
+        shortest: latency / 2,
+        longest: latency * 3 / 2,
+    };
+    orders.interval = SECOND;
+
+    let tasks = run(case, [mailing, orders], 1);
+    let requests = tasks[0].iter().flat_map(|task| &task.requests);
+    let timeouts = requests.filter(|request| !request.succeeded).count();
+
+    // About 20 of the first 56 are lost before anything can be known.
+    require!(timeouts <= 35, "{timeouts} mails timed out");
+    Ok(())
 }

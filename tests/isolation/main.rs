@@ -34,6 +34,7 @@ mod slow_pool;
 mod slow_rejections;
 mod tenants;
 mod turns;
+mod unequal_backends;
 mod workload;
 
 use case::{Case, Urls, Verdict};
@@ -1259,4 +1260,26 @@ fn known_tenants_do_not_flood_a_rate_limit_that_they_share() {
 #[test]
 fn one_quick_reply_does_not_leave_workers_idle() {
     check_seeds(2, long_queue::check_misleading_quick_reply);
+}
+
+#[test]
+fn burst_is_not_topped_up_while_the_queue_is_longer_than_the_timeout() {
+    check_seeds(3, long_queue::check_queue_longer_than_timeout);
+}
+
+#[test]
+fn orders_do_not_wait_in_the_queue_of_the_weakest_backend() {
+    check_seeds(3, unequal_backends::check_orders);
+    replay_seeds(&[10, 12, 20], unequal_backends::check_orders);
+}
+
+#[test]
+fn timeouts_at_the_weakest_backend_come_to_an_end() {
+    check_seeds(4, unequal_backends::check_timeouts);
+}
+
+#[test]
+fn varied_jobs_and_hanging_tasks_are_not_taken_for_a_weak_backend() {
+    check_seeds(6, unequal_backends::check_varied_jobs);
+    replay_seeds(&[58], unequal_backends::check_varied_jobs);
 }

@@ -4,7 +4,7 @@
 //! treated alike in a run with neighbours and in one without.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -59,6 +59,8 @@ struct Pool {
     /// How much of a rate or quota was in use at `used_at`.
     used: f64,
     used_at: u64,
+    /// The backends of a load balancer, of which the first gets the next request.
+    backends: VecDeque<(u64, Pool)>,
 }
 
 impl Receivers {
@@ -406,6 +408,7 @@ impl Receiver {
             Some(Capacity::Pool { workers, queue }) => {
                 pool.wait_for_worker(workers, queue, latency, now)
             }
+            Some(Capacity::Backends(workers)) => pool.wait_for_backend(workers, latency, now),
             Some(Capacity::Semaphore { workers }) => pool
                 .wait_for_worker(workers, 0, latency, now)
                 .map_err(|_| 429),
@@ -459,6 +462,19 @@ impl Pool {
 
         self.used += 1.0;
         Ok(0)
+    }
+
+    fn wait_for_backend(&mut self, workers: &[u64], latency: u64, now: u64) -> Result<u64, u16> {
+        if self.backends.is_empty() {
+            self.backends = workers
+                .iter()
+                .map(|count| (*count, Pool::default()))
+                .collect();
+        }
+
+        self.backends.rotate_left(1);
+        let (workers, backend) = self.backends.back_mut().unwrap();
+        backend.wait_for_worker(*workers, u64::MAX, latency, now)
     }
 
     fn wait_for_worker(

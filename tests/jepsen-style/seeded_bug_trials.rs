@@ -317,6 +317,14 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::SlowerJobsKeepWaitLimit
         | Bug::QuickReplyLeavesWorkersIdle
         | Bug::QuickPathCutForSlowOne
+        | Bug::MisjudgedCutNotRepeated
+        | Bug::QuickBackendHidesQueue
+        | Bug::VariedJobsTakenForQueue
+        | Bug::SlowBackendKeepsTimingOut
+        | Bug::HangsTakenForSlowBackend
+        | Bug::WaitLimitOutgrowsSlowBackend
+        | Bug::BurstToppedUpPastTimeout
+        | Bug::BurstRepeatedAfterTimeouts
         | Bug::SmallCutEndsWaitLimit
         | Bug::LoneGuestRisksRejection
         | Bug::BusyPoolTakenForQuota

@@ -216,7 +216,7 @@ impl Flows {
             ),
             (GateKind::Wait, _) => (
                 format!(
-                    "other paths have had to wait behind these requests in the receiver's queue, so they go {} at a time",
+                    "these requests have made the receiver's queue long, so they go {} at a time",
                     self.gates.wait_limit(key, now).unwrap_or(1)
                 ),
                 "Give the receiver more workers.",

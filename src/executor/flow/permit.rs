@@ -8,7 +8,6 @@ use super::handover::Grant;
 use super::key::{GateKind, ScopeId};
 use super::ordered_keys::suggests_backlog;
 use super::slots::HEADROOM_DIVISOR;
-use super::target_feedback::Signal;
 use super::trials::Occupancy;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::model::{Seq, Time};
@@ -151,9 +150,7 @@ impl Flows {
         }
 
         let lateness = now.0.since(permit.due).std().saturating_sub(feedback.took);
-        if signal == Signal::Success {
-            self.watch_waits(key, lateness, feedback.took, now.1);
-        }
+        self.watch_waits(key, lateness, &feedback, now.1);
 
         let waiting = if key.is_ordered() && suggests_backlog(lateness) {
             BACKLOG_MIN

@@ -49,6 +49,8 @@ impl Signal {
 pub(in crate::executor) struct TargetFeedback {
     pub health: TargetHealth,
     pub took: Duration,
+    /// The time that the delivery was allowed, or the maximum if that is not known.
+    pub timeout: Duration,
     /// No connection could be made, so the failure concerns the whole origin and not one path.
     pub unreachable: bool,
     /// The request was written, but probably did not reach the receiver.
@@ -75,6 +77,7 @@ impl TargetFeedback {
         TargetFeedback {
             health,
             took,
+            timeout: Duration::MAX,
             unreachable: false,
             lost: false,
             timed_out: false,
@@ -122,6 +125,7 @@ impl TargetFeedback {
         TargetFeedback {
             unreachable,
             lost,
+            timeout,
             // The other node's clock may run slightly faster.
             timed_out: took >= timeout - timeout / 100,
             ..TargetFeedback::new(health, took)

@@ -2,20 +2,21 @@
 
 use std::time::Duration;
 
-use super::controller::Admission;
+use super::controller::{Admission, LIGHT_LATENCY};
 use super::gates::{Gate, Gates, Scope};
 use super::key::{GateId, GateKind};
 use super::place_gates::is_beside_backlog;
+use super::target_feedback::Signal;
 use super::wait_limit::{Guest, WAIT_MAX, WaitLimit};
-use super::{FlowKey, Flows};
+use super::{FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 
 /// The gate's timers are rounded up to this, so that there is not one for each delivery.
 const TIMER_STEP_MS: u64 = 250;
 /// A path counts as late for this many round trips after a late delivery. Its retries are on time, for example.
 const LATE_FOR_ROUNDS: u32 = 2;
-/// A path that has been quicker than this is not cut for a slower one, whose jobs are what it waits for itself.
-const LIGHT_LATENCY: Duration = Duration::from_millis(25);
+/// The timeout of a guest counts if its path had a success at most this long before it started.
+const HEALTHY_FOR: Duration = Duration::from_secs(30);
 
 /// Returns whether successes that take this long account for at least half of a path's deliveries in flight.
 /// Otherwise they are overtaking the rest, which may be long jobs or be waiting for a connection.
@@ -74,14 +75,19 @@ impl Gates {
 }
 
 impl Flows {
-    /// Records a success before its scopes do. It has started `lateness` after it was due.
+    /// Records a result before its scopes do. The delivery has started `lateness` after it was due.
     pub(super) fn watch_waits(
         &mut self,
         key: &FlowKey,
         lateness: Duration,
-        took: Duration,
+        feedback: &TargetFeedback,
         now: Duration,
     ) {
+        let (signal, took) = (feedback.signal(), feedback.took);
+        if signal != Signal::Success && signal != Signal::TimedOut {
+            return;
+        }
+
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
             return;
@@ -89,14 +95,15 @@ impl Flows {
         if took <= WAIT_MAX && origin.guest.is_none() && path.wait_limit.is_none() {
             return;
         }
-        if is_short_of_connections(origin, now) {
+
+        // The requests of a burst time out on new connections in an ordinary queue too.
+        let limit = path.wait_limit.as_ref();
+        let holds_burst = limit.is_some_and(|limit| limit.holds_burst(now));
+        if is_short_of_connections(origin, now) && !holds_burst {
             path.wait_limit = None;
             return;
         }
-
-        let fastest = took.min(path.controller.fastest_success.unwrap_or(took));
-        let is_light = fastest < LIGHT_LATENCY;
-        let previous = path.controller.last_success.map_or(took, |last| last.took);
+        path.wait_limit.take_if(|limit| now >= limit.ends_at());
 
         // Only tasks that are a round trip late anyway can afford a cut that may prove useless.
         let queued = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
@@ -110,32 +117,84 @@ impl Flows {
             now < path.late_until
         };
 
-        // A quick path may have workers of its own, so it replaces only its own report.
-        origin.guest.take_if(|guest| !guest.is_recent(now));
-        let is_news = took > WAIT_MAX || origin.guest.is_some_and(|guest| guest.path == key.path());
-        let is_guest = !is_late && is_beside_backlog(path, origin);
-        if is_news && is_guest && !bugs::on(Bug::BacklogFillsReceiversQueue) {
-            origin.guest = Some(Guest {
-                path: key.path(),
-                started: now.saturating_sub(took),
-                took,
-                delay: took.min(previous).saturating_sub(fastest),
-                is_light,
-            });
+        if signal == Signal::TimedOut {
+            watch_timeout(path, origin, took, is_late, now);
+        } else {
+            watch_success(key, path, origin, feedback, is_late, now);
         }
+    }
+}
 
-        let may_be_cut = is_late && is_served_in_order(path, took, now);
-        let guest = origin
-            .guest
-            .filter(|guest| may_be_cut && guest.path != key.path())
-            .filter(|guest| guest.is_light || !is_light || bugs::on(Bug::QuickPathCutForSlowOne));
-        path.wait_limit.take_if(|limit| now >= limit.ends_at());
-        if let Some(guest) = guest {
-            path.wait_limit
-                .get_or_insert_with(|| Box::new(WaitLimit::new(fastest, guest)));
-        }
+fn watch_success(
+    key: &FlowKey,
+    path: &mut Scope,
+    origin: &mut Scope,
+    feedback: &TargetFeedback,
+    is_late: bool,
+    now: Duration,
+) {
+    let (id, took) = (key.path(), feedback.took);
+    let fastest = took.min(path.controller.fastest_success.unwrap_or(took));
+    let is_light = fastest < LIGHT_LATENCY;
+    let previous = path.controller.last_success.map_or(took, |last| last.took);
+
+    // A quick path may have workers of its own, so it replaces only its own report.
+    origin.guest.take_if(|guest| !guest.is_recent(now));
+    let is_news = took > WAIT_MAX || origin.guest.is_some_and(|guest| guest.path == id);
+    let is_guest = !is_late && !key.kind.is_retry() && is_beside_backlog(path, origin);
+    if is_news && is_guest && !bugs::on(Bug::BacklogFillsReceiversQueue) {
+        origin.guest = Some(Guest {
+            path: id,
+            started: now.saturating_sub(took),
+            took,
+            delay: took - fastest,
+            repeated_delay: took.min(previous).saturating_sub(fastest),
+            is_light,
+        });
+    }
+
+    // A light path is not cut for a slower one, whose jobs are what it waits for itself.
+    let may_be_cut = is_late && is_served_in_order(path, took, now);
+    let guest = origin
+        .guest
+        .filter(|guest| may_be_cut && guest.path != id)
+        .filter(|guest| guest.is_light || !is_light || bugs::on(Bug::QuickPathCutForSlowOne));
+    let has_backlog = is_late || path.controller.throttle.backlogs() > 0;
+    if guest.is_some() || (has_backlog && took > WAIT_MAX) {
+        path.wait_limit
+            .get_or_insert_with(|| Box::new(WaitLimit::new(fastest, now)));
+    }
+    if let Some(limit) = &mut path.wait_limit {
+        limit.on_success(took, feedback.timeout, path.in_flight as u32, guest, now);
+    }
+}
+
+fn watch_timeout(
+    path: &mut Scope,
+    origin: &mut Scope,
+    took: Duration,
+    is_late: bool,
+    now: Duration,
+) {
+    let started = now.saturating_sub(took);
+    let Some(last_success) = path.controller.last_success else {
+        return;
+    };
+
+    // The timeouts of a path that has no successes say nothing about the others.
+    if !is_late && is_beside_backlog(path, origin) && last_success.ended + HEALTHY_FOR > started {
+        origin.guest_timed_out_until = now + LATE_FOR_ROUNDS * took;
+    }
+
+    if !last_success.has_overtaken(took, now) {
         if let Some(limit) = &mut path.wait_limit {
-            limit.on_success(took, path.in_flight as u32, guest, now);
+            limit.on_timeout_in_order(took, now);
         }
+    } else if is_late {
+        let fastest = path.controller.fastest_success.unwrap_or(took);
+        let has_guest_timed_out = now < origin.guest_timed_out_until;
+        path.wait_limit
+            .get_or_insert_with(|| Box::new(WaitLimit::new(fastest, now)))
+            .on_overtaken_timeout(took, path.in_flight as u32, has_guest_timed_out, now);
     }
 }

@@ -37,6 +37,8 @@ pub(super) use throttle::{Allowance, BACKLOG_MIN, HeldAttempts, Throttle};
 
 /// Probes that hang keep the next one waiting for this long, however long their timeout is.
 const PROBE_PATIENCE: Duration = Duration::from_secs(10);
+/// Requests that are this quick cannot make a long queue, even if they take all of the slots.
+pub(super) const LIGHT_LATENCY: Duration = Duration::from_millis(25);
 
 /// Whether a gate lets a delivery start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -262,6 +264,13 @@ pub(super) struct Success {
     pub took: Duration,
 }
 
+impl Success {
+    /// Returns whether it has started later, and taken far less time, than a delivery that ends now.
+    pub fn has_overtaken(self, took: Duration, now: Duration) -> bool {
+        self.ended > now.saturating_sub(took) + self.took && self.took < took / 2
+    }
+}
+
 /// Reads no clock; callers pass in monotonic time.
 #[derive(Debug, Default)]
 pub(super) struct Controller {
@@ -365,10 +374,9 @@ impl Controller {
     pub fn was_overtaken(&self, seen: &Observation) -> bool {
         let is_limited = self.throttle.allowance(seen.now).is_some();
         let overtook = |success: Success| {
-            let is_later = success.ended > seen.started() + success.took;
             // A limit may leave no slot for a later one, but it also keeps a queue from forming at once.
             let is_just_before = is_limited && success.ended + SLOW > seen.started();
-            (is_later && success.took < seen.took / 2)
+            success.has_overtaken(seen.took, seen.now)
                 || (is_just_before && success.took < seen.took / 8)
         };
         self.last_success.is_some_and(overtook) && !bugs::on(Bug::EveryTimeoutCounts)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::ceiling::Ceiling;
-use super::{Admission, Observation, PROBE_PATIENCE, Standing};
+use super::{Admission, LIGHT_LATENCY, Observation, PROBE_PATIENCE, Standing};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
@@ -22,9 +22,7 @@ const NEAR_TIMEOUT: f64 = 0.8;
 const JUMP_FACTOR: u32 = 3;
 /// Jobs that take more than the timeout divided by this are subject to the [`Ceiling`].
 const SLOW_JOB_DIVISOR: u32 = 4;
-/// Requests that are this quick cannot make a long queue, even if they take all of the slots.
-const LIGHT: Duration = Duration::from_millis(25);
-/// Growing to this size would take them many round trips through the queue of another path.
+/// Growing to this size would take light requests many round trips through the queue of another path.
 const LIGHT_SIZE_MIN: u32 = 32;
 
 /// What a scope's latest successes were like, however long ago they were. The sums are weighted.
@@ -42,7 +40,8 @@ impl Baseline {
         self.successes = self.successes * BASELINE_DECAY + 1.0;
         self.concurrency = self.concurrency * BASELINE_DECAY + f64::from(concurrency);
         self.seconds = self.seconds * BASELINE_DECAY + took.as_secs_f64();
-        self.light_successes = self.light_successes * BASELINE_DECAY + f64::from(took < LIGHT);
+        self.light_successes =
+            self.light_successes * BASELINE_DECAY + f64::from(took < LIGHT_LATENCY);
         self.last_took = took;
     }
 

@@ -83,6 +83,8 @@ pub(super) struct Scope {
     pub turn_record: TurnRecord,
     /// Only an origin has one.
     pub guest: Option<Guest>,
+    /// Until when the timeout of a guest counts against an origin's backlogs.
+    pub guest_timed_out_until: Duration,
     /// Until when a path counts as being a round trip behind with its tasks.
     pub late_until: Duration,
     /// Only a path has one.

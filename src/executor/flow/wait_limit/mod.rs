@@ -5,30 +5,43 @@
 //! it keeps the workers busy.
 //!
 //! A queue delays even the quickest requests, so the backlog is judged by the fastest of a few successes. The
-//! receiver may just have become slower, so a cut is undone unless that latency falls with it.
+//! receiver may just have become slower, so a cut is undone unless that latency falls with it. If only one of
+//! its backends has a queue (`slow_backend.rs`), the backlog is judged by its slow successes instead.
+
+mod burst;
+mod guests;
+mod pause;
+mod sample;
+mod slow_backend;
+
+pub(super) use guests::Guest;
 
 use std::time::Duration;
 
-use super::key::ScopeId;
+use self::burst::Burst;
+use self::guests::Guests;
+use self::pause::Pause;
+use self::sample::Sample;
+use self::slow_backend::SlowBackend;
 use crate::bugs::{self, Bug};
 
 /// The wait that a cut aims for. It leaves a short queue, so that no worker is idle.
 const WAIT_TARGET: Duration = Duration::from_millis(250);
 /// A longer wait leads to a cut.
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
-/// The number of successes in a sample.
-const SAMPLE_SIZE: u32 = 8;
+/// With unequal backends, a cut aims for this wait instead. The weak one would otherwise often be idle.
+const UNEQUAL_WAIT_TARGET: Duration = Duration::from_millis(500);
+/// Timeouts in the queue of one backend divide the concurrency by this, down to the minimum.
+const TIMEOUT_CUT_DIVISOR: u32 = 8;
+const TIMEOUT_CUT_SIZE_MIN: u32 = 4;
+/// That has helped if the latency falls to this share of the timeout.
+const TIMEOUT_CUT_LATENCY_SHARE: f64 = 0.7;
 /// A cut must take at least this share, or its effect could not be told from chance.
 const CUT_MIN: f64 = 0.2;
-/// It has helped if the latency falls by this share of what was expected. Other nodes may not have cut yet.
+/// It takes at most this share, because the length of the jobs may have been taken for a wait.
+const CUT_MAX: f64 = 0.86;
+/// A cut has helped if the latency falls by this share of what was expected. Other nodes may not have cut yet.
 const EFFECT_MIN: f64 = 0.25;
-/// After a useless limit, there is no other for this many round trips. Each further one multiplies that by the
-/// factor, up to the maximum.
-const PAUSE_ROUNDS: u32 = 32;
-const PAUSE_FACTOR: u32 = 4;
-const PAUSE_ROUNDS_MAX: u32 = 512;
-/// The pause after a useless cut of a limit that has proven useful.
-const SHORT_PAUSE_ROUNDS: u32 = 4;
 /// If the latency rises by this factor despite the first cut, the queue was still filling.
 const FILLING_FACTOR: f64 = 1.25;
 /// Without a success for this many round trips, and at least this long, the deliveries in flight are stuck.
@@ -43,95 +56,76 @@ const GROWTH_PERIOD: Duration = Duration::from_secs(30);
 const END_AFTER: Duration = Duration::from_secs(30);
 const END_AFTER_ROUNDS: u32 = 4;
 
-/// A success of a path that keeps up with its tasks, beside a backlog. Times are on the monotonic clock.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Guest {
-    pub path: ScopeId,
-    pub started: Duration,
-    pub took: Duration,
-    /// How much longer both it and the previous one took than the fastest success of the path.
-    pub delay: Duration,
-    /// Whether the jobs of the path need hardly any of a worker's time.
-    pub is_light: bool,
-}
-
-impl Guest {
-    pub fn is_recent(self, now: Duration) -> bool {
-        now < self.started + self.took + END_AFTER
-    }
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Sample {
-    successes: u32,
-    total: Duration,
-    fastest: Duration,
-}
-
-impl Sample {
-    fn add(&mut self, took: Duration) {
-        if self.successes == 0 || took < self.fastest {
-            self.fastest = took;
-        }
-        self.successes += 1;
-        self.total += took;
-    }
-}
-
 /// A cut that has yet to show its effect.
 #[derive(Clone, Copy, Debug)]
 struct Trial {
     size_before: u32,
-    /// The next sample must have a success that is at least this fast.
+    /// The highest latency that the next sample may have.
     latency_max: Duration,
+    /// Whether the cut is meant for the queue of one backend.
+    is_for_slow_backend: bool,
 }
 
 #[derive(Debug)]
 struct Limit {
     size: u32,
-    /// The concurrency before the first cut. The limit ends when it has grown back to that.
+    /// The concurrency before the first cut. The limit ends when it has grown back to that and is not reached.
     initial_size: u32,
-    /// The fastest success of the sample before that cut.
+    /// The latency of the sample before that cut.
     initial_latency: Duration,
-    /// Whether the latency has fallen to half of that, which chance hardly explains.
+    /// Whether the latency has fallen to half of that, or timeouts have shown a queue.
     is_proven: bool,
+    /// Whether it has taken over from the limit for a burst.
+    is_for_burst: bool,
     trial: Option<Trial>,
-    /// The latest step of growth, which doubles while there is no queue.
+    /// The latest step of growth, which doubles while there is no queue, up to half of the size.
     step: u32,
-    /// The fastest success since the last periodic growth began, or zero if a cut has helped since.
+    /// The lowest latency since the last periodic growth began, or zero if a cut has helped since.
     latency_before_growth: Duration,
     next_growth: Duration,
+}
+
+impl Limit {
+    fn new(size: u32, latency: Duration, now: Duration) -> Limit {
+        Limit {
+            size,
+            initial_size: size,
+            initial_latency: latency,
+            is_proven: false,
+            is_for_burst: false,
+            trial: None,
+            step: 0,
+            latency_before_growth: Duration::ZERO,
+            next_growth: now + GROWTH_PERIOD,
+        }
+    }
 }
 
 /// Decides how many deliveries one path may have in flight. Times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct WaitLimit {
     limit: Option<Limit>,
-    /// The fastest success since the last useless cut.
-    lowest_latency: Duration,
-    /// What the fastest success of a sample would take without a queue, according to the latest guest.
-    own_latency: Duration,
-    /// When that guest started.
-    measured_at: Option<Duration>,
+    burst: Burst,
+    backend: SlowBackend,
+    guests: Guests,
+    pause: Pause,
     /// The mean latency of the latest sample.
     round_trip: Duration,
     /// Only the deliveries that have started since the last change took effect are sampled.
     sample: Sample,
     changed_at: Duration,
-    /// When the first of those started. Earlier guests have met the queue from before the change.
-    settled_at: Option<Duration>,
+    /// When timeouts last caused a cut.
+    timeout_cut_at: Duration,
     last_success: Duration,
     /// When a delivery last started although the limit was reached.
     last_pass: Duration,
-    pause_rounds: u32,
-    paused_until: Duration,
 }
 
 impl WaitLimit {
-    pub fn new(lowest_latency: Duration, guest: Guest) -> WaitLimit {
+    pub fn new(lowest_latency: Duration, now: Duration) -> WaitLimit {
         WaitLimit {
-            lowest_latency,
-            settled_at: Some(guest.started),
+            guests: Guests::new(lowest_latency),
+            last_success: now,
             ..WaitLimit::default()
         }
     }
@@ -142,8 +136,13 @@ impl WaitLimit {
         Duration::from_secs(end.as_secs())
     }
 
-    /// Stuck deliveries may use no worker, so each period without a success admits as many again.
     pub fn size(&self, now: Duration) -> Option<u32> {
+        let sizes = [self.cut_size(now), self.burst.limit(now)];
+        sizes.into_iter().flatten().min()
+    }
+
+    /// Stuck deliveries may use no worker, so each period without a success admits as many again.
+    fn cut_size(&self, now: Duration) -> Option<u32> {
         let limit = self.limit.as_ref().filter(|_| now < self.ends_at())?;
         Some(limit.size * (1 + self.periods_without_success(now)))
     }
@@ -151,7 +150,18 @@ impl WaitLimit {
     /// Returns when the size rises next if nothing succeeds.
     pub fn next_rise(&self, now: Duration) -> Duration {
         let periods = self.periods_without_success(now) + 1;
-        self.last_success + periods * self.stuck_after()
+        let end_of_period = self.last_success + periods * self.stuck_after();
+
+        if self.burst.limit(now).is_some() {
+            return end_of_period.min(self.burst.limited_until);
+        }
+        end_of_period
+    }
+
+    /// Returns whether the limit keeps a burst from timing out.
+    pub fn holds_burst(&self, now: Duration) -> bool {
+        let limit = self.limit.as_ref();
+        self.burst.limit(now).is_some() || limit.is_some_and(|limit| limit.is_for_burst)
     }
 
     /// Returns when a key that has nothing in flight may pass the limit.
@@ -178,47 +188,83 @@ impl WaitLimit {
         (silence.as_nanos() / self.stuck_after().as_nanos()) as u32
     }
 
-    /// Records a success that has left `in_flight` deliveries, including itself. `guest` is the latest one, if
-    /// the path may be cut for it.
+    /// Records the success of one of `in_flight` deliveries. `guest` is the latest one, if the path may be cut
+    /// for it.
     pub fn on_success(
         &mut self,
         took: Duration,
+        timeout: Duration,
         in_flight: u32,
         guest: Option<Guest>,
         now: Duration,
     ) {
         self.make_room_for_stuck_deliveries(took, in_flight, now);
         self.last_success = now;
-        self.lowest_latency = self.lowest_latency.min(took);
+        self.guests.lowest_latency = self.guests.lowest_latency.min(took);
+        self.burst.on_success(took, timeout, in_flight, now);
+        self.backend.on_success(took, timeout, now);
 
-        let Some(fastest) = self.add_to_sample(took, now) else {
+        self.add_to_sample(took, in_flight, guest, now);
+    }
+
+    /// Records a timeout that nothing has overtaken. It confirms a limit for a burst, which then stays.
+    pub fn on_timeout_in_order(&mut self, timeout: Duration, now: Duration) {
+        let Some(size) = self.burst.limit(now) else {
             return;
         };
-        if !self.has_cut_helped(fastest, now) {
+        if bugs::on(Bug::BurstRepeatedAfterTimeouts) {
             return;
         }
 
-        let wait = guest.and_then(|guest| self.measure_wait(guest, fastest));
-        let size = in_flight.min(self.size(now).unwrap_or(u32::MAX));
-        let excess = wait.map_or(0, |wait| self.excess(size, wait));
-        if excess > 0 && now >= self.paused_until {
-            self.cut(size, excess, fastest, now);
-        } else {
-            self.grow(fastest, now);
+        // A trial would fail, because the receiver still has to work through the requests that have timed out.
+        let size = size.min(self.cut_size(now).unwrap_or(u32::MAX)).max(1);
+        self.limit = Some(Limit {
+            is_proven: true,
+            is_for_burst: true,
+            ..Limit::new(self.burst.size, timeout, now)
+        });
+        self.round_trip = timeout;
+        self.resize(size, now);
+    }
+
+    /// Records a timeout that quicker successes have overtaken. It is one of `in_flight` deliveries.
+    pub fn on_overtaken_timeout(
+        &mut self,
+        took: Duration,
+        in_flight: u32,
+        has_guest_timed_out: bool,
+        now: Duration,
+    ) {
+        self.backend.on_timeout(now);
+
+        let has_evidence = self.backend.explains_timeouts(now) || has_guest_timed_out;
+        let is_due_to_queue = self.backend.are_timeouts_frequent()
+            && (has_evidence || bugs::on(Bug::HangsTakenForSlowBackend))
+            && !bugs::on(Bug::SlowBackendKeepsTimingOut);
+        let size = in_flight.min(self.cut_size(now).unwrap_or(u32::MAX));
+        let may_cut = size > TIMEOUT_CUT_SIZE_MIN
+            && self.pause.is_over(now)
+            && now >= self.timeout_cut_at + took;
+
+        if is_due_to_queue && may_cut {
+            self.cut_for_timeouts(size, took, now);
+        } else if self.backend.is_suspected(now) {
+            self.add_to_sample(took, in_flight, None, now);
         }
     }
 
     /// Raises the limit if a success shows that the deliveries in flight have not been in a queue.
     fn make_room_for_stuck_deliveries(&mut self, took: Duration, in_flight: u32, now: Duration) {
-        let Some((limit, size)) = self.limit.as_ref().zip(self.size(now)) else {
+        let Some((limit, size)) = self.limit.as_ref().zip(self.cut_size(now)) else {
             return;
         };
         if in_flight <= limit.size {
             return;
         }
 
-        let has_overtaken_all =
-            now >= self.changed_at + took && took < self.lowest_latency + WAIT_TARGET / 2;
+        let has_overtaken_all = now >= self.changed_at + took
+            && took < self.guests.lowest_latency + WAIT_TARGET / 2
+            && !self.backend.is_suspected(now);
         if has_overtaken_all && !bugs::on(Bug::StuckRequestsFillWaitLimit) {
             self.resize(limit.size + in_flight, now);
         } else if size > limit.size {
@@ -226,159 +272,190 @@ impl WaitLimit {
         }
     }
 
-    /// Returns the latency of the fastest success if this one completes a sample.
-    fn add_to_sample(&mut self, took: Duration, now: Duration) -> Option<Duration> {
+    /// Adds a result to the sample, and adjusts the limit if that completes it.
+    fn add_to_sample(
+        &mut self,
+        took: Duration,
+        in_flight: u32,
+        guest: Option<Guest>,
+        now: Duration,
+    ) {
         let started = now.saturating_sub(took);
         if started < self.changed_at {
-            return None;
-        }
-        self.settled_at.get_or_insert(started);
-
-        self.sample.add(took);
-        if self.sample.successes < SAMPLE_SIZE {
-            return None;
+            return;
         }
 
-        let sample = std::mem::take(&mut self.sample);
-        self.round_trip = sample.total / SAMPLE_SIZE;
-        Some(sample.fastest)
+        let trial = self.limit.as_ref().and_then(|limit| limit.trial);
+        let is_on_trial = trial.is_some_and(|trial| trial.is_for_slow_backend);
+        let is_unequal = is_on_trial || self.backend.is_suspected(now);
+
+        self.guests.offer(guest, started, is_unequal);
+        self.sample.add(took, now);
+        let Some(sample) = self.sample.take_if_complete(in_flight, is_unequal, now) else {
+            return;
+        };
+
+        let has_slow_backend = is_on_trial || self.backend.has_queue(now);
+        let latency = if has_slow_backend {
+            self.round_trip = sample.weighted_mean();
+            self.round_trip
+        } else {
+            self.round_trip = sample.mean();
+            sample.fastest
+        };
+        if !self.has_cut_helped(latency, now) {
+            return;
+        }
+
+        let is_proven = self.limit.as_ref().is_some_and(|limit| limit.is_proven);
+        let wait = self.guests.measure_wait(latency, is_proven, is_unequal);
+        let size = in_flight.min(self.cut_size(now).unwrap_or(u32::MAX));
+        let removed = wait.map_or(0, |wait| self.excess(size, wait, has_slow_backend));
+        if removed == 0 || !self.pause.allows_cut(latency, now) {
+            self.grow(latency, in_flight, is_unequal, now);
+            return;
+        }
+
+        let expected_fall = self.round_trip * removed / size;
+        let trial = Trial {
+            size_before: size,
+            latency_max: latency.saturating_sub(expected_fall.mul_f64(EFFECT_MIN)),
+            is_for_slow_backend: has_slow_backend,
+        };
+        self.start_trial(trial, latency, now);
+
+        // The keys that pass the limit while the queue drains would hide the effect.
+        self.resize(size - removed, now + expected_fall);
     }
 
     /// Judges the latest cut if it is on trial. Undoes it and returns false if the latency has not fallen.
-    fn has_cut_helped(&mut self, fastest: Duration, now: Duration) -> bool {
+    fn has_cut_helped(&mut self, latency: Duration, now: Duration) -> bool {
         let Some(limit) = &mut self.limit else {
             return true;
         };
-        limit.latency_before_growth = limit.latency_before_growth.min(fastest);
-        limit.is_proven |= fastest < limit.initial_latency / 2;
+        limit.latency_before_growth = limit.latency_before_growth.min(latency);
+        limit.is_proven |= latency < limit.initial_latency / 2;
 
         let Some(trial) = limit.trial.take() else {
             return true;
         };
-        if fastest <= trial.latency_max || bugs::on(Bug::UselessWaitLimitKept) {
+        if latency <= trial.latency_max || bugs::on(Bug::UselessWaitLimitKept) {
             limit.latency_before_growth = Duration::ZERO;
             return true;
         }
 
-        if !limit.is_proven && fastest > limit.initial_latency.mul_f64(FILLING_FACTOR) {
-            limit.initial_latency = fastest;
+        if !limit.is_proven && latency > limit.initial_latency.mul_f64(FILLING_FACTOR) {
+            limit.initial_latency = latency;
             return true;
         }
 
         // The path's jobs may be slower than those that it had earlier.
-        if !bugs::on(Bug::QuickReplyLeavesWorkersIdle) {
-            self.lowest_latency = fastest;
+        if !trial.is_for_slow_backend && !bugs::on(Bug::QuickReplyLeavesWorkersIdle) {
+            self.guests.lowest_latency = latency;
         }
 
         // Among several backlogs, the cut of a small one has little effect although there is a queue.
         if limit.is_proven && !bugs::on(Bug::SmallCutEndsWaitLimit) {
             self.resize(trial.size_before, now);
-            self.paused_until = now + SHORT_PAUSE_ROUNDS * self.round_trip;
+            self.pause.after_useless_cut(latency, self.round_trip, now);
             return false;
         }
 
-        self.resize(u32::MAX, now);
-        self.pause_rounds =
-            (PAUSE_FACTOR * self.pause_rounds).clamp(PAUSE_ROUNDS, PAUSE_ROUNDS_MAX);
-        if !bugs::on(Bug::UselessWaitLimitRepeated) {
-            self.paused_until = now + self.pause_rounds * self.round_trip;
-        }
+        self.limit = None;
+        self.start_sample(now);
+        self.pause
+            .after_useless_limit(latency, self.round_trip, now);
         false
-    }
-
-    /// Returns how long a guest has waited in a queue that it shares with this path, unless it is out of date.
-    fn measure_wait(&mut self, guest: Guest, fastest: Duration) -> Option<Duration> {
-        let started = Some(guest.started);
-        if started < self.settled_at || started == self.measured_at {
-            return None;
-        }
-
-        // Either path may never have seen the queue empty, so the rise in the latency of one is enough.
-        let mut wait = guest.took.min(fastest - self.lowest_latency);
-        if !bugs::on(Bug::LateNodeKeepsQueue) {
-            wait = wait.max(guest.delay.min(fastest));
-        }
-
-        self.own_latency = fastest - wait;
-        self.measured_at = started;
-        Some(wait)
     }
 
     /// Returns how many of `size` deliveries to cut. At the same throughput, their number is proportional to
     /// the latency (Little's law).
-    fn excess(&self, size: u32, wait: Duration) -> u32 {
+    fn excess(&self, size: u32, wait: Duration, has_slow_backend: bool) -> u32 {
         if wait <= WAIT_MAX {
             return 0;
         }
 
-        let share = (wait - WAIT_TARGET).div_duration_f64(self.round_trip);
+        let target = if has_slow_backend {
+            UNEQUAL_WAIT_TARGET
+        } else {
+            WAIT_TARGET
+        };
+        let share = (wait - target).div_duration_f64(self.round_trip);
         if share < CUT_MIN {
             return 0;
         }
-        (share * f64::from(size)) as u32
+        (share.min(CUT_MAX) * f64::from(size)) as u32
     }
 
-    fn cut(&mut self, size_before: u32, removed: u32, fastest: Duration, now: Duration) {
-        let limit = self.limit.get_or_insert(Limit {
-            size: size_before,
-            initial_size: size_before,
-            initial_latency: fastest,
-            is_proven: false,
-            trial: None,
-            step: 0,
-            latency_before_growth: Duration::ZERO,
-            next_growth: now + GROWTH_PERIOD,
-        });
-        let expected_fall = self.round_trip * removed / size_before;
-        limit.trial = Some(Trial {
+    fn cut_for_timeouts(&mut self, size_before: u32, timeout: Duration, now: Duration) {
+        self.backend.suspect(timeout, true, now);
+        self.timeout_cut_at = now;
+        self.round_trip = timeout;
+
+        let trial = Trial {
             size_before,
-            latency_max: fastest.saturating_sub(expected_fall.mul_f64(EFFECT_MIN)),
-        });
-        limit.step = 0;
+            latency_max: timeout.mul_f64(TIMEOUT_CUT_LATENCY_SHARE),
+            is_for_slow_backend: true,
+        };
+        self.start_trial(trial, timeout, now);
 
-        // The keys that pass the limit while the queue drains would hide the effect.
-        self.resize(size_before - removed, now + expected_fall);
+        // The backend still has to work through the requests that have timed out.
+        let size = TIMEOUT_CUT_SIZE_MIN.max(size_before / TIMEOUT_CUT_DIVISOR);
+        self.resize(size, now + timeout);
     }
 
-    fn grow(&mut self, fastest: Duration, now: Duration) {
+    fn start_trial(&mut self, trial: Trial, latency: Duration, now: Duration) {
+        let limit = self
+            .limit
+            .get_or_insert(Limit::new(trial.size_before, latency, now));
+        limit.trial = Some(trial);
+        limit.step = 0;
+    }
+
+    fn grow(&mut self, latency: Duration, in_flight: u32, is_unequal: bool, now: Duration) {
+        // A path may have had only a share of the slots when it was cut, and could take all of them by now.
+        self.limit
+            .take_if(|limit| limit.size > in_flight && limit.size >= limit.initial_size);
         let Some(limit) = &mut self.limit else {
             return;
         };
 
-        let is_measured = self.measured_at.is_some_and(|at| now < at + END_AFTER);
-        let own_latency = if is_measured {
-            self.own_latency
-        } else {
-            self.lowest_latency
-        };
-
         if now >= limit.next_growth && !bugs::on(Bug::SlowerJobsKeepWaitLimit) {
-            limit.latency_before_growth = fastest;
+            limit.latency_before_growth = latency;
             limit.next_growth = now + GROWTH_PERIOD;
         }
 
         // The fastest of a few long jobs varies even without a queue.
         let noise = WAIT_TARGET / 2 + self.round_trip / 10;
-        let has_queue = fastest >= own_latency.max(limit.latency_before_growth) + noise;
+        let own_latency = self.guests.own_latency(now);
+        let has_queue = latency >= own_latency.max(limit.latency_before_growth) + noise;
         if has_queue || bugs::on(Bug::WaitLimitIgnoresIdleWorkers) {
             limit.step = 0;
             return;
         }
 
-        limit.step = (2 * limit.step).max(1);
+        // The queue of one backend shows only once it is long, so a doubling step would overshoot.
+        limit.step = if is_unequal && !bugs::on(Bug::WaitLimitOutgrowsSlowBackend) {
+            1
+        } else {
+            (2 * limit.step).min(limit.size / 2).max(1)
+        };
         let size = limit.size + limit.step;
         self.resize(size, now);
     }
 
     /// Sets the size, which takes full effect at the given time.
     fn resize(&mut self, size: u32, effective_at: Duration) {
-        self.limit.take_if(|limit| size >= limit.initial_size);
         if let Some(limit) = &mut self.limit {
             limit.size = size;
         }
+        self.start_sample(effective_at);
+    }
 
-        self.changed_at = effective_at;
-        self.settled_at = None;
+    fn start_sample(&mut self, changed_at: Duration) {
+        self.changed_at = changed_at;
+        self.sample = Sample::default();
+        self.guests.on_change();
     }
 }
 

@@ -1,6 +1,10 @@
 use super::*;
+use crate::executor::flow::key::ScopeId;
 
 const SLOTS: u32 = 56;
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// One that plays no part in a test.
+const LONG_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -15,7 +19,7 @@ struct Path {
 impl Path {
     fn new() -> Path {
         Path {
-            limit: WaitLimit::new(millis(200), guest(Duration::ZERO, 0)),
+            limit: WaitLimit::new(millis(200), Duration::ZERO),
             now: Duration::ZERO,
         }
     }
@@ -30,14 +34,18 @@ impl Path {
 
     /// Completes a sample whose deliveries all start now, beside a guest with this wait. Returns the size.
     fn round(&mut self, latency: u64, wait: Option<u64>) -> Option<u32> {
-        let in_flight = self.limit.limit.as_ref().map_or(SLOTS, |limit| limit.size);
+        let in_flight = self
+            .limit
+            .limit
+            .as_ref()
+            .map_or(SLOTS, |limit| limit.size.min(SLOTS));
         self.now = self.now.max(self.limit.changed_at);
         let guest = wait.map(|wait| guest(self.now, wait));
 
         self.now += millis(latency);
-        for _ in 0..SAMPLE_SIZE {
+        for _ in 0..sample::SIZE {
             self.limit
-                .on_success(millis(latency), in_flight, guest, self.now);
+                .on_success(millis(latency), LONG_TIMEOUT, in_flight, guest, self.now);
         }
         self.limit.size(self.now)
     }
@@ -57,6 +65,7 @@ fn guest(started: Duration, wait: u64) -> Guest {
         started,
         took: millis(wait),
         delay: millis(wait),
+        repeated_delay: millis(wait),
         is_light: true,
     }
 }
@@ -73,6 +82,11 @@ fn wait_of_over_half_a_second_is_cut_to_a_quarter() {
 fn cut_takes_at_least_a_fifth() {
     assert_eq!(Path::new().round(5_000, Some(1_240)), None);
     assert_eq!(Path::new().round(5_000, Some(1_260)), Some(45));
+}
+
+#[test]
+fn cut_takes_at_most_86_percent() {
+    assert_eq!(Path::new().round(8_000, Some(7_800)), Some(8));
 }
 
 #[test]
@@ -97,6 +111,19 @@ fn useless_limits_are_32_to_512_round_trips_apart() {
         pause
     }));
     assert_eq!(pauses, [1, 32, 128, 512, 512]);
+}
+
+#[test]
+fn pause_does_not_apply_once_the_latency_has_risen_by_two_fifths() {
+    let is_cut_at = |latency| {
+        let mut path = Path::new();
+        assert!(path.round(2_000, Some(1_800)).is_some());
+        assert_eq!(path.round(2_000, Some(1_800)), None);
+        path.round(latency, Some(1_800)).is_some()
+    };
+
+    assert!(!is_cut_at(2_799));
+    assert!(is_cut_at(2_801));
 }
 
 #[test]
@@ -126,7 +153,8 @@ fn each_second_without_a_success_admits_as_many_again() {
     assert_eq!(sizes, [9, 18, 27].map(Some));
 
     path.now += millis(1_200);
-    path.limit.on_success(millis(450), 15, None, path.now);
+    path.limit
+        .on_success(millis(450), LONG_TIMEOUT, 15, None, path.now);
     assert_eq!(path.limit.size(path.now), Some(15));
 }
 
@@ -135,7 +163,7 @@ fn deliveries_that_a_success_has_overtaken_without_a_wait_no_longer_count() {
     let size_after = |took, in_flight| {
         let mut path = Path::limited();
         path.limit
-            .on_success(millis(took), in_flight, None, path.now);
+            .on_success(millis(took), LONG_TIMEOUT, in_flight, None, path.now);
         path.limit.size(path.now)
     };
 
@@ -148,9 +176,9 @@ fn deliveries_that_a_success_has_overtaken_without_a_wait_no_longer_count() {
 fn limit_grows_ever_faster_without_a_queue_until_it_ends() {
     let mut path = Path::limited();
 
-    let sizes = Vec::from_iter((0..6).map(|_| path.round(200, None)));
-    let expected = [Some(10), Some(12), Some(16), Some(24), Some(40), None];
-    assert_eq!(sizes, expected);
+    let sizes = [(); 7].map(|()| path.round(200, None));
+    assert_eq!(sizes, [10, 12, 16, 24, 36, 54, 81].map(Some));
+    assert_eq!(path.round(200, None), None);
 }
 
 #[test]
@@ -188,4 +216,174 @@ fn limit_may_be_passed_twice_in_each_round_trip_and_every_300_milliseconds() {
     path.round(800, Some(400));
     path.limit.on_start(9, path.now);
     assert_eq!(path.limit.next_pass(), path.now + millis(300));
+}
+
+/// Returns the limit after each success of a burst that four workers serve in order, in a second each.
+fn limits_of_burst(limit: &mut WaitLimit, successes: u32) -> Vec<Option<u32>> {
+    let limits = (0..successes).map(|index| {
+        let took = millis(1_000 + 250 * u64::from(index));
+        limit.on_success(took, TIMEOUT, SLOTS - index, None, took);
+        limit.size(took)
+    });
+    limits.collect()
+}
+
+#[test]
+fn burst_is_held_to_what_its_pace_serves_in_three_fifths_of_the_timeout() {
+    let mut limit = WaitLimit::new(millis(1_000), Duration::ZERO);
+    let limits = limits_of_burst(&mut limit, 37);
+    assert_eq!([limits[0], limits[4], limits[36]], [6, 15, 22].map(Some));
+
+    assert_eq!(limit.size(millis(14_999)), Some(22));
+    assert_eq!(limit.size(millis(15_000)), None);
+
+    limit.on_timeout_in_order(TIMEOUT, TIMEOUT);
+    assert_eq!(limit.size(millis(15_000)), Some(22));
+}
+
+#[test]
+fn burst_is_over_when_a_delivery_succeeds_that_started_over_400_milliseconds_later() {
+    let is_held_after = |started: u64| {
+        let mut limit = WaitLimit::new(millis(1_000), Duration::ZERO);
+        limits_of_burst(&mut limit, 1);
+        limit.on_success(millis(1_200 - started), TIMEOUT, SLOTS, None, millis(1_200));
+        limit.size(millis(1_200)).is_some()
+    };
+
+    assert!(is_held_after(400));
+    assert!(!is_held_after(401));
+}
+
+#[test]
+fn burst_of_jobs_that_take_over_a_quarter_of_their_timeout_is_not_held() {
+    let is_held = |took| {
+        let mut limit = WaitLimit::new(took, Duration::ZERO);
+        limit.on_success(took, TIMEOUT, SLOTS, None, took);
+        limit.size(took).is_some()
+    };
+
+    assert!(is_held(millis(2_500)));
+    assert!(!is_held(millis(2_501)));
+}
+
+/// Reports slow successes at this interval, each after a quick one. Returns the time of the last.
+fn alternate(backend: &mut SlowBackend, slow: &[u64], quick: u64, interval: u64) -> Duration {
+    let mut now = millis(20_000);
+    for took in slow {
+        now += millis(interval);
+        backend.on_success(millis(quick), TIMEOUT, now);
+        backend.on_success(millis(*took), TIMEOUT, now);
+    }
+    now
+}
+
+#[test]
+fn queue_of_one_backend_shows_in_nine_similar_latencies_between_quick_ones() {
+    let shows = |slow: &[u64], quick, interval| {
+        let mut backend = SlowBackend::default();
+        let now = alternate(&mut backend, slow, quick, interval);
+        backend.has_queue(now)
+    };
+    let with_jump = |from, to| [[from; 5], [to; 5]].concat();
+
+    assert!(shows(&[3_000; 9], 1_499, 100));
+    assert!(!shows(&[3_000; 8], 200, 100));
+    assert!(!shows(&[3_000; 9], 1_500, 100));
+    assert!(!shows(&[3_000; 9], 200, 62));
+    assert!(shows(&[501; 9], 200, 100));
+    assert!(!shows(&[500; 9], 200, 100));
+
+    for (from, to) in [(1_000, 1_200), (3_000, 3_400), (9_000, 9_450)] {
+        assert!(shows(&with_jump(from, to), 200, 200));
+        assert!(!shows(&with_jump(from, to + 1), 200, 200));
+    }
+}
+
+#[test]
+fn queue_of_one_backend_counts_for_two_latencies_and_is_remembered_for_four_plus_30_seconds() {
+    let mut backend = SlowBackend::default();
+    let now = alternate(&mut backend, &[3_000; 9], 200, 100);
+
+    assert!(backend.has_queue(now + millis(5_999)));
+    assert!(!backend.has_queue(now + millis(6_000)));
+    assert!(backend.is_suspected(now + millis(41_999)));
+    assert!(!backend.is_suspected(now + millis(42_000)));
+}
+
+#[test]
+fn queue_of_one_backend_explains_timeouts_once_it_is_longer_than_half_of_the_timeout() {
+    let explains = |took| {
+        let mut backend = SlowBackend::default();
+        let now = alternate(&mut backend, &[took; 9], 200, 100);
+        backend.explains_timeouts(now)
+    };
+
+    assert!(!explains(5_000));
+    assert!(explains(5_001));
+}
+
+#[test]
+fn backend_is_suspected_when_timeouts_catch_up_with_eight_to_sixteen_slow_successes() {
+    let timeouts_needed = |slow_successes| {
+        let mut backend = SlowBackend::default();
+        for _ in 0..slow_successes {
+            backend.on_success(millis(5_001), TIMEOUT, TIMEOUT);
+        }
+        (1..100).find(|_| {
+            backend.on_timeout(TIMEOUT);
+            backend.explains_timeouts(TIMEOUT)
+        })
+    };
+
+    assert_eq!([7, 8, 40].map(timeouts_needed), [None, Some(8), Some(16)]);
+}
+
+#[test]
+fn frequent_timeouts_beside_those_of_a_guest_cut_to_an_eighth_and_no_further_than_four() {
+    let size_after = |timeouts, in_flight, has_guest_timed_out| {
+        let mut limit = WaitLimit::new(millis(200), TIMEOUT);
+        for _ in 0..timeouts {
+            limit.on_overtaken_timeout(TIMEOUT, in_flight, has_guest_timed_out, TIMEOUT);
+        }
+        limit.size(TIMEOUT)
+    };
+
+    assert_eq!(size_after(3, SLOTS, true), None);
+    assert_eq!(size_after(4, SLOTS, true), Some(7));
+    assert_eq!(size_after(40, SLOTS, true), Some(7));
+    assert_eq!(size_after(40, SLOTS, false), None);
+    assert_eq!(size_after(4, 5, true), Some(4));
+    assert_eq!(size_after(4, 4, true), None);
+}
+
+#[test]
+fn cut_for_timeouts_must_lower_the_latency_of_16_results_to_70_percent_of_the_timeout() {
+    let size_after = |latency, results| {
+        let mut limit = WaitLimit::new(millis(200), TIMEOUT);
+        for _ in 0..4 {
+            limit.on_overtaken_timeout(TIMEOUT, SLOTS, true, TIMEOUT);
+        }
+
+        let now = 3 * TIMEOUT;
+        for _ in 0..results {
+            limit.on_success(millis(latency), TIMEOUT, 7, None, now);
+        }
+        limit.size(now)
+    };
+
+    assert_eq!(size_after(6_999, 16), Some(7));
+    assert_eq!(size_after(7_001, 15), Some(7));
+    assert_eq!(size_after(7_001, 16), None);
+}
+
+#[test]
+fn sample_of_unequal_backends_is_discarded_after_64_results_without_the_slow_ones() {
+    let mut sample = Sample::default();
+    let mut completes = |took, now| {
+        sample.add(millis(took), millis(now));
+        sample.take_if_complete(SLOTS, true, millis(now)).is_some()
+    };
+
+    assert!(!(0..64).any(|index| completes(200, 100 * index)));
+    assert_eq!((1..100).find(|_| completes(60_000, 6_400)), Some(16));
 }

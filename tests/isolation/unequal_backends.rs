@@ -1,0 +1,90 @@
+//! A mailing to a load balancer that sends the weakest of its backends as many requests as the others.
+
+use crate::case::{Case, Verdict, require};
+use crate::handover::{mailing_and_orders, run, time_to_deliver};
+use crate::long_queue::{LEARNING_TIME, require_short_waits, run_at_full_speed};
+use crate::workload::*;
+
+const LATENCY: u64 = 200;
+
+fn streams(case: &mut Case, backends: &'static [u64]) -> [Stream; 2] {
+    let usable_workers = backends.len() as u64 * backends.iter().min().unwrap();
+    let [mailing, orders] = mailing_and_orders(usable_workers, LATENCY);
+
+    let mailing = Stream {
+        capacity: Some(Capacity::Backends(backends)),
+        timeout: 10 * SECOND,
+        latency: case.pick(&[
+            mailing.latency,
+            Latency::Uniform(2 * LATENCY),
+            Latency::Exponential(5 * LATENCY),
+        ]),
+        ..mailing
+    };
+    let orders = Stream {
+        app: case.below(2),
+        interval: case.pick(&[230, 530]),
+        ..orders
+    };
+    [mailing, orders]
+}
+
+pub fn check_orders(case: &mut Case) -> Verdict {
+    let backends: &[u64] = case.pick(&[&[4, 2][..], &[8, 2], &[4, 4, 2]]);
+    let streams = streams(case, backends);
+
+    let orders = run_at_full_speed(case, &streams, 1)?;
+    require_short_waits(&orders, 2 * SECOND)
+}
+
+/// Three nodes have so many requests in flight that the queue of the weak backend outgrows the timeout.
+pub fn check_timeouts(case: &mut Case) -> Verdict {
+    let backends: &[u64] = case.pick(&[&[4, 2][..], &[8, 2]]);
+    let mut streams = Vec::from(streams(case, backends));
+    if case.one_in(3) {
+        streams.pop();
+    }
+
+    let tasks = run(case, streams, 3);
+    let requests = tasks.iter().flatten().flat_map(|task| &task.requests);
+    let timeouts = requests
+        .filter(|request| request.start >= LEARNING_TIME && !request.succeeded)
+        .count();
+    require!(timeouts <= 20, "{timeouts} requests still timed out");
+    Ok(())
+}
+
+/// The receiver has no queue, so a lower concurrency would only make the mailing take longer.
+pub fn check_varied_jobs(case: &mut Case) -> Verdict {
+    let [mailing, orders] = mailing_and_orders(56, 2 * SECOND);
+    let (latency, hanging_percent) = case.pick(&[
+        (Latency::Exponential(8 * SECOND), 0),
+        (Latency::Uniform(4 * SECOND), 0),
+        (Latency::Uniform(400), 20),
+    ]);
+    let mailing = Stream {
+        capacity: None,
+        latency,
+        timeout: 10 * SECOND,
+        fault: Some(Fault {
+            failure: Failure::Hang,
+            affects: Affected::Requests(hanging_percent),
+            period: FOREVER,
+        }),
+        ..mailing
+    };
+    let orders = Stream {
+        capacity: None,
+        latency: Latency::Uniform(case.pick(&[2 * SECOND, 5 * SECOND])),
+        interval: SECOND,
+        ..orders
+    };
+
+    let tasks = run(case, [mailing, orders], 1);
+    let requests = tasks[0].iter().flat_map(|task| &task.requests);
+    let busy_time: u64 = requests.map(|request| request.end - request.start).sum();
+
+    let in_flight = busy_time / time_to_deliver(&tasks[0]);
+    require!(in_flight >= 46, "the mailing had {in_flight} in flight");
+    Ok(())
+}
