@@ -1283,3 +1283,13 @@ fn varied_jobs_and_hanging_tasks_are_not_taken_for_a_weak_backend() {
     check_seeds(6, unequal_backends::check_varied_jobs);
     replay_seeds(&[58], unequal_backends::check_varied_jobs);
 }
+
+#[test]
+fn backlog_soon_regains_its_speed_after_a_brief_hang() {
+    check_seeds(2, unequal_backends::check_brief_hang);
+}
+
+#[test]
+fn jobs_near_their_timeout_keep_most_of_their_concurrency() {
+    check_seeds(3, unequal_backends::check_jobs_near_timeout);
+}

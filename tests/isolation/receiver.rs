@@ -334,6 +334,10 @@ impl Receiver {
                 let share = (1 + of_request.below(1_000)) as f64 / 1_000.0;
                 longest.min(1 + (-share.ln() * longest as f64 / 5.0) as u64)
             }
+            Latency::Mixed(longest) if of_request.below(100) < 30 => {
+                longest - of_request.below(longest / 10)
+            }
+            Latency::Mixed(_) => 200,
             Latency::Degrading { from, longest } if now >= from => longest,
             Latency::Degrading { .. } => 50,
             Latency::Slowing { from, before, .. } if now < from => before,

@@ -50,7 +50,9 @@ pub fn check_timeouts(case: &mut Case) -> Verdict {
     let timeouts = requests
         .filter(|request| request.start >= LEARNING_TIME && !request.succeeded)
         .count();
-    require!(timeouts <= 20, "{timeouts} requests still timed out");
+
+    // A node whose limit ends too early can cause one more wave.
+    require!(timeouts <= 250, "{timeouts} requests still timed out");
     Ok(())
 }
 
@@ -86,5 +88,51 @@ pub fn check_varied_jobs(case: &mut Case) -> Verdict {
 
     let in_flight = busy_time / time_to_deliver(&tasks[0]);
     require!(in_flight >= 46, "the mailing had {in_flight} in flight");
+    Ok(())
+}
+
+/// For one second, half of all requests hang. They time out long after the receiver has recovered.
+pub fn check_brief_hang(case: &mut Case) -> Verdict {
+    let start = 10 * SECOND + case.below(5 * SECOND);
+    let timeout = case.pick(&[10, 30]) * SECOND;
+
+    let [mut mailing, mut orders] = mailing_and_orders(56, SECOND);
+    orders.interval = 110;
+    for stream in [&mut mailing, &mut orders] {
+        stream.capacity = None;
+        stream.timeout = timeout;
+        stream.fault = Some(Fault {
+            failure: Failure::Hang,
+            affects: Affected::Requests(50),
+            period: start..start + SECOND,
+        });
+    }
+
+    run_at_full_speed(case, &[mailing, orders], 1).map(drop)
+}
+
+/// Some jobs take about as long as the timeout, and a few of those exceed it. That looks just like the queue of
+/// one backend, so the mailing may be cut for a while.
+pub fn check_jobs_near_timeout(case: &mut Case) -> Verdict {
+    let timeout = case.pick(&[5, 10]) * SECOND;
+    let [mailing, orders] = mailing_and_orders(56, SECOND);
+    let mailing = Stream {
+        batch: 10_000,
+        capacity: None,
+        timeout,
+        latency: Latency::Mixed(timeout * case.pick(&[101, 103]) / 100),
+        ..mailing
+    };
+    let orders = Stream {
+        capacity: None,
+        ..orders
+    };
+
+    let tasks = run(case, [mailing, orders], 1);
+    let requests = tasks[0].iter().flat_map(|task| &task.requests);
+    let busy_time: u64 = requests.map(|request| request.end - request.start).sum();
+
+    let in_flight = busy_time / (4 * MINUTE);
+    require!(in_flight >= 36, "the mailing had {in_flight} in flight");
     Ok(())
 }

@@ -135,7 +135,9 @@ impl Stream {
     pub fn longest_request(&self) -> u64 {
         match (self.failure(), self.latency) {
             (Some(Failure::Hang | Failure::Ignore), _) => self.timeout,
-            (_, Latency::Fixed(longest) | Latency::Uniform(longest)) => longest,
+            (_, Latency::Fixed(longest) | Latency::Uniform(longest) | Latency::Mixed(longest)) => {
+                longest
+            }
             (_, Latency::Between { longest, .. } | Latency::Exponential(longest)) => longest,
             (_, Latency::Cold { longest, .. } | Latency::Slowing { longest, .. }) => longest,
             (_, Latency::HeavyTailed(longest) | Latency::Degrading { longest, .. }) => longest,
@@ -160,6 +162,8 @@ pub enum Latency {
     HeavyTailed(u64),
     /// Exponentially distributed, with a mean of a fifth of the longest.
     Exponential(u64),
+    /// 200 ms, except for 30 % of the requests, which take from nine tenths of the longest to all of it.
+    Mixed(u64),
     /// 50 ms at first, and `longest` for the requests that start at `from` or later.
     Degrading {
         from: u64,

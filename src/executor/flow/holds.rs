@@ -216,10 +216,10 @@ impl Flows {
             ),
             (GateKind::Wait, _) => (
                 format!(
-                    "these requests have made the receiver's queue long, so they go {} at a time",
+                    "these requests seem to wait in the receiver's queue, so they go {} at a time",
                     self.gates.wait_limit(key, now).unwrap_or(1)
                 ),
-                "Give the receiver more workers.",
+                "Give the receiver more workers, or give the tasks a longer timeout if their jobs are just slow.",
             ),
             (GateKind::Connections, _) => (
                 format!(

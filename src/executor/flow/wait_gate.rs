@@ -37,6 +37,11 @@ fn is_short_of_connections(origin: &Scope, now: Duration) -> bool {
         && !bugs::on(Bug::WaitLimitClosesConnections)
 }
 
+/// Returns whether a delivery is a first attempt of a path that keeps up with its tasks, beside a backlog.
+fn is_guest(key: &FlowKey, path: &Scope, origin: &Scope, is_late: bool) -> bool {
+    !is_late && !key.kind.is_retry() && is_beside_backlog(path, origin)
+}
+
 impl Gates {
     /// Returns how many deliveries the flow's path may have in flight, if it has made other paths wait.
     pub fn wait_limit(&self, key: &FlowKey, now: Duration) -> Option<u32> {
@@ -118,7 +123,7 @@ impl Flows {
         };
 
         if signal == Signal::TimedOut {
-            watch_timeout(path, origin, took, is_late, now);
+            watch_timeout(key, path, origin, took, is_late, now);
         } else {
             watch_success(key, path, origin, feedback, is_late, now);
         }
@@ -141,7 +146,7 @@ fn watch_success(
     // A quick path may have workers of its own, so it replaces only its own report.
     origin.guest.take_if(|guest| !guest.is_recent(now));
     let is_news = took > WAIT_MAX || origin.guest.is_some_and(|guest| guest.path == id);
-    let is_guest = !is_late && !key.kind.is_retry() && is_beside_backlog(path, origin);
+    let is_guest = is_guest(key, path, origin, is_late);
     if is_news && is_guest && !bugs::on(Bug::BacklogFillsReceiversQueue) {
         origin.guest = Some(Guest {
             path: id,
@@ -170,6 +175,7 @@ fn watch_success(
 }
 
 fn watch_timeout(
+    key: &FlowKey,
     path: &mut Scope,
     origin: &mut Scope,
     took: Duration,
@@ -182,8 +188,9 @@ fn watch_timeout(
     };
 
     // The timeouts of a path that has no successes say nothing about the others.
-    if !is_late && is_beside_backlog(path, origin) && last_success.ended + HEALTHY_FOR > started {
-        origin.guest_timed_out_until = now + LATE_FOR_ROUNDS * took;
+    if is_guest(key, path, origin, is_late) && last_success.ended + HEALTHY_FOR > started {
+        let until = now + LATE_FOR_ROUNDS * took;
+        origin.guest_timed_out_until = origin.guest_timed_out_until.max(until);
     }
 
     if !last_success.has_overtaken(took, now) {

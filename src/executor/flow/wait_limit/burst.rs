@@ -10,8 +10,12 @@ use crate::bugs::{self, Bug};
 
 /// The share of the timeout that a new request may be expected to wait.
 const TIMEOUT_SHARE: f64 = 0.6;
-/// The deliveries of a burst start within this time of its first success.
-const STARTS_APART: Duration = Duration::from_millis(400);
+/// The deliveries of a burst start within this time of the one that succeeds first.
+const START_SPREAD_MAX: Duration = Duration::from_millis(400);
+/// Fewer deliveries in flight are no burst.
+const SIZE_MIN: u32 = 16;
+/// This many successes are replaced all the same, so that a later request can overtake the burst.
+const PROBES: u32 = 2;
 /// Jobs that take more than the timeout divided by this leave no time to tell a queue from their own length.
 const SLOW_JOB_DIVISOR: u32 = 4;
 
@@ -41,18 +45,22 @@ impl Burst {
         self.last_success = now;
         self.limited_until = now;
 
-        if is_first && took <= timeout / SLOW_JOB_DIVISOR {
+        if is_first && in_flight >= SIZE_MIN && took <= timeout / SLOW_JOB_DIVISOR {
             self.started = Some(started);
             self.size = in_flight;
             self.successes = 0;
         }
         self.started
-            .take_if(|first| first.abs_diff(started) > STARTS_APART);
+            .take_if(|first| first.abs_diff(started) > START_SPREAD_MAX);
         if self.started.is_none() || bugs::on(Bug::BurstToppedUpPastTimeout) {
             return;
         }
 
         self.successes += 1;
+        if self.successes <= PROBES {
+            return;
+        }
+
         let rounds = timeout.div_duration_f64(took) * TIMEOUT_SHARE;
         self.limit = (f64::from(self.successes) * rounds) as u32;
         self.limited_until = now + took / 2;

@@ -31,11 +31,15 @@ const WAIT_TARGET: Duration = Duration::from_millis(250);
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
 /// With unequal backends, a cut aims for this wait instead. The weak one would otherwise often be idle.
 const UNEQUAL_WAIT_TARGET: Duration = Duration::from_millis(500);
+/// Their limit grows by its size divided by this at a time.
+const UNEQUAL_GROWTH_DIVISOR: u32 = 5;
 /// Timeouts in the queue of one backend divide the concurrency by this, down to the minimum.
 const TIMEOUT_CUT_DIVISOR: u32 = 8;
 const TIMEOUT_CUT_SIZE_MIN: u32 = 4;
 /// That has helped if the latency falls to this share of the timeout.
 const TIMEOUT_CUT_LATENCY_SHARE: f64 = 0.7;
+/// It has one timeout to do so, or up to this many while timeouts stay frequent.
+const DRAIN_TIMEOUTS_MAX: u32 = 3;
 /// A cut must take at least this share, or its effect could not be told from chance.
 const CUT_MIN: f64 = 0.2;
 /// It takes at most this share, because the length of the jobs may have been taken for a wait.
@@ -64,6 +68,9 @@ struct Trial {
     latency_max: Duration,
     /// Whether the cut is meant for the queue of one backend.
     is_for_slow_backend: bool,
+    is_for_timeouts: bool,
+    /// Until then, that backend may be working through requests that have timed out. Slow results do not count.
+    drained_at: Duration,
 }
 
 #[derive(Debug)]
@@ -73,10 +80,12 @@ struct Limit {
     initial_size: u32,
     /// The latency of the sample before that cut.
     initial_latency: Duration,
-    /// Whether the latency has fallen to half of that, or timeouts have shown a queue.
+    /// Whether the latency has fallen to half of that, or the timeouts of a burst have shown a queue.
     is_proven: bool,
     /// Whether it has taken over from the limit for a burst.
     is_for_burst: bool,
+    /// Whether a backend has been suspected while it lasted. A limit that works hides the signs of that.
+    has_unequal_backends: bool,
     trial: Option<Trial>,
     /// The latest step of growth, which doubles while there is no queue, up to half of the size.
     step: u32,
@@ -93,6 +102,7 @@ impl Limit {
             initial_latency: latency,
             is_proven: false,
             is_for_burst: false,
+            has_unequal_backends: false,
             trial: None,
             step: 0,
             latency_before_growth: Duration::ZERO,
@@ -109,13 +119,15 @@ pub(super) struct WaitLimit {
     backend: SlowBackend,
     guests: Guests,
     pause: Pause,
+    /// The same for cuts that timeouts cause.
+    timeout_pause: Pause,
     /// The mean latency of the latest sample.
     round_trip: Duration,
     /// Only the deliveries that have started since the last change took effect are sampled.
     sample: Sample,
     changed_at: Duration,
     /// When timeouts last caused a cut.
-    timeout_cut_at: Duration,
+    timeout_cut_at: Option<Duration>,
     last_success: Duration,
     /// When a delivery last started although the limit was reached.
     last_pass: Duration,
@@ -144,7 +156,8 @@ impl WaitLimit {
     /// Stuck deliveries may use no worker, so each period without a success admits as many again.
     fn cut_size(&self, now: Duration) -> Option<u32> {
         let limit = self.limit.as_ref().filter(|_| now < self.ends_at())?;
-        Some(limit.size * (1 + self.periods_without_success(now)))
+        let periods = self.periods_without_success(now);
+        Some(limit.size.saturating_mul(1 + periods))
     }
 
     /// Returns when the size rises next if nothing succeeds.
@@ -199,6 +212,9 @@ impl WaitLimit {
         now: Duration,
     ) {
         self.make_room_for_stuck_deliveries(took, in_flight, now);
+        if self.round_trip.is_zero() {
+            self.round_trip = took;
+        }
         self.last_success = now;
         self.guests.lowest_latency = self.guests.lowest_latency.min(took);
         self.burst.on_success(took, timeout, in_flight, now);
@@ -237,18 +253,31 @@ impl WaitLimit {
     ) {
         self.backend.on_timeout(now);
 
+        // The timeouts of a brief fault would all have started before the cut.
+        let is_after_cut = self.timeout_cut_at.is_none_or(|at| now >= at + took);
+        if is_after_cut && self.slow_backend_trial().is_some() {
+            self.backend.suspect_of_timeouts(took, now);
+        }
+
         let has_evidence = self.backend.explains_timeouts(now) || has_guest_timed_out;
         let is_due_to_queue = self.backend.are_timeouts_frequent()
             && (has_evidence || bugs::on(Bug::HangsTakenForSlowBackend))
             && !bugs::on(Bug::SlowBackendKeepsTimingOut);
         let size = in_flight.min(self.cut_size(now).unwrap_or(u32::MAX));
-        let may_cut = size > TIMEOUT_CUT_SIZE_MIN
-            && self.pause.is_over(now)
-            && now >= self.timeout_cut_at + took;
+        let may_cut =
+            size > TIMEOUT_CUT_SIZE_MIN && self.timeout_pause.is_over(now) && is_after_cut;
+
+        if is_due_to_queue
+            && let Some(cut_at) = self.timeout_cut_at
+            && let Some(trial) = self.limit.as_mut().and_then(|limit| limit.trial.as_mut())
+        {
+            let drained_at = (now + took / 2).min(cut_at + DRAIN_TIMEOUTS_MAX * took);
+            trial.drained_at = trial.drained_at.max(drained_at);
+        }
 
         if is_due_to_queue && may_cut {
             self.cut_for_timeouts(size, took, now);
-        } else if self.backend.is_suspected(now) {
+        } else if self.slow_backend_trial().is_some() || self.are_backends_unequal(now) {
             self.add_to_sample(took, in_flight, None, now);
         }
     }
@@ -264,12 +293,22 @@ impl WaitLimit {
 
         let has_overtaken_all = now >= self.changed_at + took
             && took < self.guests.lowest_latency + WAIT_TARGET / 2
-            && !self.backend.is_suspected(now);
+            && !self.are_backends_unequal(now);
         if has_overtaken_all && !bugs::on(Bug::StuckRequestsFillWaitLimit) {
             self.resize(limit.size + in_flight, now);
         } else if size > limit.size {
             self.resize(size.min(in_flight), now);
         }
+    }
+
+    fn are_backends_unequal(&self, now: Duration) -> bool {
+        let limit = self.limit.as_ref();
+        self.backend.is_suspected(now) || limit.is_some_and(|limit| limit.has_unequal_backends)
+    }
+
+    fn slow_backend_trial(&self) -> Option<Trial> {
+        let trial = self.limit.as_ref()?.trial;
+        trial.filter(|trial| trial.is_for_slow_backend)
     }
 
     /// Adds a result to the sample, and adjusts the limit if that completes it.
@@ -285,9 +324,16 @@ impl WaitLimit {
             return;
         }
 
-        let trial = self.limit.as_ref().and_then(|limit| limit.trial);
-        let is_on_trial = trial.is_some_and(|trial| trial.is_for_slow_backend);
-        let is_unequal = is_on_trial || self.backend.is_suspected(now);
+        let trial = self.slow_backend_trial();
+        if trial.is_some_and(|trial| started < trial.drained_at && took > trial.latency_max) {
+            self.backend.suspect_of_timeouts(took, now);
+            self.sample = Sample::default();
+            return;
+        }
+        if let Some(limit) = &mut self.limit {
+            limit.has_unequal_backends |= self.backend.is_suspected(now);
+        }
+        let is_unequal = trial.is_some() || self.are_backends_unequal(now);
 
         self.guests.offer(guest, started, is_unequal);
         self.sample.add(took, now);
@@ -295,7 +341,7 @@ impl WaitLimit {
             return;
         };
 
-        let has_slow_backend = is_on_trial || self.backend.has_queue(now);
+        let has_slow_backend = trial.is_some() || self.backend.has_queue(now);
         let latency = if has_slow_backend {
             self.round_trip = sample.weighted_mean();
             self.round_trip
@@ -321,6 +367,8 @@ impl WaitLimit {
             size_before: size,
             latency_max: latency.saturating_sub(expected_fall.mul_f64(EFFECT_MIN)),
             is_for_slow_backend: has_slow_backend,
+            is_for_timeouts: false,
+            drained_at: now,
         };
         self.start_trial(trial, latency, now);
 
@@ -349,8 +397,12 @@ impl WaitLimit {
             return true;
         }
 
-        // The path's jobs may be slower than those that it had earlier.
-        if !trial.is_for_slow_backend && !bugs::on(Bug::QuickReplyLeavesWorkersIdle) {
+        if trial.is_for_timeouts {
+            self.backend.clear_of_timeouts();
+            self.timeout_pause
+                .after_useless_limit(latency, self.round_trip, now);
+        } else if !trial.is_for_slow_backend && !bugs::on(Bug::QuickReplyLeavesWorkersIdle) {
+            // The path's jobs may be slower than those that it had earlier.
             self.guests.lowest_latency = latency;
         }
 
@@ -387,21 +439,22 @@ impl WaitLimit {
         (share.min(CUT_MAX) * f64::from(size)) as u32
     }
 
-    fn cut_for_timeouts(&mut self, size_before: u32, timeout: Duration, now: Duration) {
-        self.backend.suspect(timeout, true, now);
-        self.timeout_cut_at = now;
-        self.round_trip = timeout;
+    /// `took` is the timeout, or the time after which a gateway has given up.
+    fn cut_for_timeouts(&mut self, size: u32, took: Duration, now: Duration) {
+        self.timeout_cut_at = Some(now);
+        self.round_trip = took;
 
+        // A cut that is still on trial is undone together with this one.
+        let pending = self.slow_backend_trial();
         let trial = Trial {
-            size_before,
-            latency_max: timeout.mul_f64(TIMEOUT_CUT_LATENCY_SHARE),
+            size_before: pending.map_or(size, |trial| trial.size_before),
+            latency_max: took.mul_f64(TIMEOUT_CUT_LATENCY_SHARE),
             is_for_slow_backend: true,
+            is_for_timeouts: true,
+            drained_at: now + took,
         };
-        self.start_trial(trial, timeout, now);
-
-        // The backend still has to work through the requests that have timed out.
-        let size = TIMEOUT_CUT_SIZE_MIN.max(size_before / TIMEOUT_CUT_DIVISOR);
-        self.resize(size, now + timeout);
+        self.start_trial(trial, took, now);
+        self.resize(TIMEOUT_CUT_SIZE_MIN.max(size / TIMEOUT_CUT_DIVISOR), now);
     }
 
     fn start_trial(&mut self, trial: Trial, latency: Duration, now: Duration) {
@@ -428,15 +481,15 @@ impl WaitLimit {
         // The fastest of a few long jobs varies even without a queue.
         let noise = WAIT_TARGET / 2 + self.round_trip / 10;
         let own_latency = self.guests.own_latency(now);
-        let has_queue = latency >= own_latency.max(limit.latency_before_growth) + noise;
-        if has_queue || bugs::on(Bug::WaitLimitIgnoresIdleWorkers) {
+        let has_risen = latency >= own_latency.max(limit.latency_before_growth) + noise;
+        if has_risen || bugs::on(Bug::WaitLimitIgnoresIdleWorkers) {
             limit.step = 0;
             return;
         }
 
-        // The queue of one backend shows only once it is long, so a doubling step would overshoot.
+        // The queue of one backend shows only once it is long, so a large step would overshoot.
         limit.step = if is_unequal && !bugs::on(Bug::WaitLimitOutgrowsSlowBackend) {
-            1
+            (limit.size / UNEQUAL_GROWTH_DIVISOR).max(1)
         } else {
             (2 * limit.step).min(limit.size / 2).max(1)
         };

@@ -15,7 +15,7 @@ const RUN_LENGTH: u32 = 8;
 /// They must have been overtaken by this many successes that took less than half as long.
 const OVERTAKERS_MIN: u32 = 2;
 /// Their starts must be this far apart, because the jobs of a burst end in the order of their lengths anyway.
-const STARTS_APART: Duration = Duration::from_millis(500);
+const START_SPREAD_MIN: Duration = Duration::from_millis(500);
 /// The latencies may differ by a fifth, but not by more than this or a twentieth, whichever is longer.
 const JITTER: Duration = Duration::from_millis(400);
 /// A queue counts as present for this many of its latencies after it has shown.
@@ -75,7 +75,7 @@ impl Run {
             && took > WAIT_MAX
             && self.overtakers >= OVERTAKERS_MIN
             && self.slow_time > self.quick_time
-            && started > self.first_start + STARTS_APART
+            && started > self.first_start + START_SPREAD_MIN
     }
 }
 
@@ -103,8 +103,9 @@ impl SlowBackend {
         now < self.suspected_until
     }
 
+    /// Jobs that are merely slow also time out, but more of them succeed shortly before that.
     pub fn are_timeouts_frequent(&self) -> bool {
-        self.timeout_share > TIMEOUT_SHARE_MIN
+        self.timeout_share > TIMEOUT_SHARE_MIN && self.lead == 0
     }
 
     pub fn explains_timeouts(&self, now: Duration) -> bool {
@@ -112,12 +113,20 @@ impl SlowBackend {
     }
 
     /// Takes note of a sign that requests wait this long for the backend.
-    pub fn suspect(&mut self, latency: Duration, is_near_timeout: bool, now: Duration) {
+    fn suspect(&mut self, latency: Duration, now: Duration) {
         let until = now + REMEMBERED_FOR + REMEMBERED_FOR_ROUNDS * latency;
         self.suspected_until = self.suspected_until.max(until);
-        if is_near_timeout {
-            self.explains_timeouts_until = self.explains_timeouts_until.max(until);
-        }
+    }
+
+    /// The same, if that wait is close to the timeout.
+    pub fn suspect_of_timeouts(&mut self, latency: Duration, now: Duration) {
+        self.suspect(latency, now);
+        self.explains_timeouts_until = self.suspected_until;
+    }
+
+    /// Takes note that a lower concurrency has not shortened the wait.
+    pub fn clear_of_timeouts(&mut self) {
+        self.explains_timeouts_until = Duration::ZERO;
     }
 
     pub fn on_success(&mut self, took: Duration, timeout: Duration, now: Duration) {
@@ -131,7 +140,11 @@ impl SlowBackend {
 
         if self.run.add(took, now) && !bugs::on(Bug::QuickBackendHidesQueue) {
             self.has_queue_until = now + PRESENT_FOR_ROUNDS * took;
-            self.suspect(took, is_near_timeout, now);
+            if is_near_timeout {
+                self.suspect_of_timeouts(took, now);
+            } else {
+                self.suspect(took, now);
+            }
         }
     }
 
@@ -140,7 +153,7 @@ impl SlowBackend {
         self.lead = self.lead.saturating_sub(1);
 
         if self.lead == 0 && std::mem::take(&mut self.has_led) {
-            self.suspect(Duration::ZERO, true, now);
+            self.suspect_of_timeouts(Duration::ZERO, now);
         }
     }
 }

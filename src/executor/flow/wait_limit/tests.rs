@@ -232,7 +232,8 @@ fn limits_of_burst(limit: &mut WaitLimit, successes: u32) -> Vec<Option<u32>> {
 fn burst_is_held_to_what_its_pace_serves_in_three_fifths_of_the_timeout() {
     let mut limit = WaitLimit::new(millis(1_000), Duration::ZERO);
     let limits = limits_of_burst(&mut limit, 37);
-    assert_eq!([limits[0], limits[4], limits[36]], [6, 15, 22].map(Some));
+    assert_eq!(limits[..3], [None, None, Some(12)]);
+    assert_eq!(limits[36], Some(22));
 
     assert_eq!(limit.size(millis(14_999)), Some(22));
     assert_eq!(limit.size(millis(15_000)), None);
@@ -245,9 +246,9 @@ fn burst_is_held_to_what_its_pace_serves_in_three_fifths_of_the_timeout() {
 fn burst_is_over_when_a_delivery_succeeds_that_started_over_400_milliseconds_later() {
     let is_held_after = |started: u64| {
         let mut limit = WaitLimit::new(millis(1_000), Duration::ZERO);
-        limits_of_burst(&mut limit, 1);
-        limit.on_success(millis(1_200 - started), TIMEOUT, SLOTS, None, millis(1_200));
-        limit.size(millis(1_200)).is_some()
+        limits_of_burst(&mut limit, 3);
+        limit.on_success(millis(1_600 - started), TIMEOUT, SLOTS, None, millis(1_600));
+        limit.size(millis(1_600)).is_some()
     };
 
     assert!(is_held_after(400));
@@ -255,15 +256,18 @@ fn burst_is_over_when_a_delivery_succeeds_that_started_over_400_milliseconds_lat
 }
 
 #[test]
-fn burst_of_jobs_that_take_over_a_quarter_of_their_timeout_is_not_held() {
-    let is_held = |took| {
+fn burst_is_held_if_it_has_16_deliveries_that_take_up_to_a_quarter_of_their_timeout() {
+    let is_held = |took, in_flight| {
         let mut limit = WaitLimit::new(took, Duration::ZERO);
-        limit.on_success(took, TIMEOUT, SLOTS, None, took);
+        for _ in 0..3 {
+            limit.on_success(took, TIMEOUT, in_flight, None, took);
+        }
         limit.size(took).is_some()
     };
 
-    assert!(is_held(millis(2_500)));
-    assert!(!is_held(millis(2_501)));
+    assert!(is_held(millis(2_500), 16));
+    assert!(!is_held(millis(2_500), 15));
+    assert!(!is_held(millis(2_501), 16));
 }
 
 /// Reports slow successes at this interval, each after a quick one. Returns the time of the last.
@@ -386,4 +390,30 @@ fn sample_of_unequal_backends_is_discarded_after_64_results_without_the_slow_one
 
     assert!(!(0..64).any(|index| completes(200, 100 * index)));
     assert_eq!((1..100).find(|_| completes(60_000, 6_400)), Some(16));
+}
+
+#[test]
+fn useless_cuts_for_timeouts_are_undone_together() {
+    let mut path = Path::limited();
+    path.limit.resize(SLOTS, path.now);
+
+    let sizes = [1, 2, 6].map(|round| {
+        let now = path.now + round * TIMEOUT;
+        path.limit.last_success = now;
+        for _ in 0..16 {
+            let size = path.limit.size(now).unwrap();
+            path.limit.on_overtaken_timeout(TIMEOUT, size, true, now);
+        }
+        path.limit.size(now)
+    });
+    assert_eq!(sizes, [7, 4, SLOTS].map(Some));
+}
+
+#[test]
+fn keys_do_not_pass_the_limit_for_a_burst_at_will() {
+    let mut limit = WaitLimit::new(millis(1_000), Duration::ZERO);
+    limits_of_burst(&mut limit, 3);
+
+    limit.on_start(SLOTS as usize, millis(1_500));
+    assert_eq!(limit.next_pass(), millis(1_800));
 }
