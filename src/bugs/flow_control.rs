@@ -523,6 +523,10 @@ macro_rules! with_flow_control_bugs {
         BurstToppedUpPastTimeout = "burst-topped-up-past-timeout",
         /// Seeded bug: the limit for such a burst ends although its requests have begun to time out.
         BurstRepeatedAfterTimeouts = "burst-repeated-after-timeouts",
+        /// Seeded bug: the first cut for the queue of one backend is too small to show an effect.
+        SlowBackendCutTooSmall = "slow-backend-cut-too-small",
+        /// Seeded bug: a cut counts as useless although the queue of one backend has grown since.
+        FillingBackendEndsWaitLimit = "filling-backend-ends-wait-limit",
     } };
 }
 

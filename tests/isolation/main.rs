@@ -1276,6 +1276,7 @@ fn orders_do_not_wait_in_the_queue_of_the_weakest_backend() {
 #[test]
 fn timeouts_at_the_weakest_backend_come_to_an_end() {
     check_seeds(4, unequal_backends::check_timeouts);
+    replay_seeds(&[26, 38], unequal_backends::check_timeouts);
 }
 
 #[test]

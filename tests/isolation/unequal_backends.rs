@@ -50,9 +50,7 @@ pub fn check_timeouts(case: &mut Case) -> Verdict {
     let timeouts = requests
         .filter(|request| request.start >= LEARNING_TIME && !request.succeeded)
         .count();
-
-    // A node whose limit ends too early can cause one more wave.
-    require!(timeouts <= 250, "{timeouts} requests still timed out");
+    require!(timeouts <= 20, "{timeouts} requests still timed out");
     Ok(())
 }
 

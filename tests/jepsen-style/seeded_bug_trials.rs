@@ -325,6 +325,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::WaitLimitOutgrowsSlowBackend
         | Bug::BurstToppedUpPastTimeout
         | Bug::BurstRepeatedAfterTimeouts
+        | Bug::SlowBackendCutTooSmall
+        | Bug::FillingBackendEndsWaitLimit
         | Bug::SmallCutEndsWaitLimit
         | Bug::LoneGuestRisksRejection
         | Bug::BusyPoolTakenForQuota

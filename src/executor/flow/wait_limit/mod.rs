@@ -10,9 +10,11 @@
 
 mod burst;
 mod guests;
+mod limit;
 mod pause;
 mod sample;
 mod slow_backend;
+mod timeouts;
 
 pub(super) use guests::Guest;
 
@@ -20,6 +22,7 @@ use std::time::Duration;
 
 use self::burst::Burst;
 use self::guests::Guests;
+use self::limit::{Limit, Trial};
 use self::pause::Pause;
 use self::sample::Sample;
 use self::slow_backend::SlowBackend;
@@ -31,85 +34,21 @@ const WAIT_TARGET: Duration = Duration::from_millis(250);
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
 /// With unequal backends, a cut aims for this wait instead. The weak one would otherwise often be idle.
 const UNEQUAL_WAIT_TARGET: Duration = Duration::from_millis(500);
-/// Their limit grows by its size divided by this at a time.
-const UNEQUAL_GROWTH_DIVISOR: u32 = 5;
-/// Timeouts in the queue of one backend divide the concurrency by this, down to the minimum.
-const TIMEOUT_CUT_DIVISOR: u32 = 8;
-const TIMEOUT_CUT_SIZE_MIN: u32 = 4;
-/// That has helped if the latency falls to this share of the timeout.
-const TIMEOUT_CUT_LATENCY_SHARE: f64 = 0.7;
-/// It has one timeout to do so, or up to this many while timeouts stay frequent.
-const DRAIN_TIMEOUTS_MAX: u32 = 3;
 /// A cut must take at least this share, or its effect could not be told from chance.
 const CUT_MIN: f64 = 0.2;
 /// It takes at most this share, because the length of the jobs may have been taken for a wait.
 const CUT_MAX: f64 = 0.86;
 /// A cut has helped if the latency falls by this share of what was expected. Other nodes may not have cut yet.
 const EFFECT_MIN: f64 = 0.25;
-/// If the latency rises by this factor despite the first cut, the queue was still filling.
-const FILLING_FACTOR: f64 = 1.25;
 /// Without a success for this many round trips, and at least this long, the deliveries in flight are stuck.
 const STUCK_AFTER_ROUNDS: u32 = 2;
 const STUCK_AFTER_MIN: Duration = Duration::from_secs(1);
 /// Keys with nothing in flight may pass the limit this many times in each round trip, and at least this often.
 const PASSES_PER_ROUND: u32 = 2;
 const PASS_INTERVAL_MAX: Duration = Duration::from_millis(300);
-/// What looks like a queue may be slower jobs. This often, a limit therefore grows until the latency rises.
-const GROWTH_PERIOD: Duration = Duration::from_secs(30);
 /// A limit ends after this long without a success, or after this many round trips if that is longer.
 const END_AFTER: Duration = Duration::from_secs(30);
 const END_AFTER_ROUNDS: u32 = 4;
-
-/// A cut that has yet to show its effect.
-#[derive(Clone, Copy, Debug)]
-struct Trial {
-    size_before: u32,
-    /// The highest latency that the next sample may have.
-    latency_max: Duration,
-    /// Whether the cut is meant for the queue of one backend.
-    is_for_slow_backend: bool,
-    is_for_timeouts: bool,
-    /// Until then, that backend may be working through requests that have timed out. Slow results do not count.
-    drained_at: Duration,
-}
-
-#[derive(Debug)]
-struct Limit {
-    size: u32,
-    /// The concurrency before the first cut. The limit ends when it has grown back to that and is not reached.
-    initial_size: u32,
-    /// The latency of the sample before that cut.
-    initial_latency: Duration,
-    /// Whether the latency has fallen to half of that, or the timeouts of a burst have shown a queue.
-    is_proven: bool,
-    /// Whether it has taken over from the limit for a burst.
-    is_for_burst: bool,
-    /// Whether a backend has been suspected while it lasted. A limit that works hides the signs of that.
-    has_unequal_backends: bool,
-    trial: Option<Trial>,
-    /// The latest step of growth, which doubles while there is no queue, up to half of the size.
-    step: u32,
-    /// The lowest latency since the last periodic growth began, or zero if a cut has helped since.
-    latency_before_growth: Duration,
-    next_growth: Duration,
-}
-
-impl Limit {
-    fn new(size: u32, latency: Duration, now: Duration) -> Limit {
-        Limit {
-            size,
-            initial_size: size,
-            initial_latency: latency,
-            is_proven: false,
-            is_for_burst: false,
-            has_unequal_backends: false,
-            trial: None,
-            step: 0,
-            latency_before_growth: Duration::ZERO,
-            next_growth: now + GROWTH_PERIOD,
-        }
-    }
-}
 
 /// Decides how many deliveries one path may have in flight. Times are on the monotonic clock.
 #[derive(Debug, Default)]
@@ -223,65 +162,6 @@ impl WaitLimit {
         self.add_to_sample(took, in_flight, guest, now);
     }
 
-    /// Records a timeout that nothing has overtaken. It confirms a limit for a burst, which then stays.
-    pub fn on_timeout_in_order(&mut self, timeout: Duration, now: Duration) {
-        let Some(size) = self.burst.limit(now) else {
-            return;
-        };
-        if bugs::on(Bug::BurstRepeatedAfterTimeouts) {
-            return;
-        }
-
-        // A trial would fail, because the receiver still has to work through the requests that have timed out.
-        let size = size.min(self.cut_size(now).unwrap_or(u32::MAX)).max(1);
-        self.limit = Some(Limit {
-            is_proven: true,
-            is_for_burst: true,
-            ..Limit::new(self.burst.size, timeout, now)
-        });
-        self.round_trip = timeout;
-        self.resize(size, now);
-    }
-
-    /// Records a timeout that quicker successes have overtaken. It is one of `in_flight` deliveries.
-    pub fn on_overtaken_timeout(
-        &mut self,
-        took: Duration,
-        in_flight: u32,
-        has_guest_timed_out: bool,
-        now: Duration,
-    ) {
-        self.backend.on_timeout(now);
-
-        // The timeouts of a brief fault would all have started before the cut.
-        let is_after_cut = self.timeout_cut_at.is_none_or(|at| now >= at + took);
-        if is_after_cut && self.slow_backend_trial().is_some() {
-            self.backend.suspect_of_timeouts(took, now);
-        }
-
-        let has_evidence = self.backend.explains_timeouts(now) || has_guest_timed_out;
-        let is_due_to_queue = self.backend.are_timeouts_frequent()
-            && (has_evidence || bugs::on(Bug::HangsTakenForSlowBackend))
-            && !bugs::on(Bug::SlowBackendKeepsTimingOut);
-        let size = in_flight.min(self.cut_size(now).unwrap_or(u32::MAX));
-        let may_cut =
-            size > TIMEOUT_CUT_SIZE_MIN && self.timeout_pause.is_over(now) && is_after_cut;
-
-        if is_due_to_queue
-            && let Some(cut_at) = self.timeout_cut_at
-            && let Some(trial) = self.limit.as_mut().and_then(|limit| limit.trial.as_mut())
-        {
-            let drained_at = (now + took / 2).min(cut_at + DRAIN_TIMEOUTS_MAX * took);
-            trial.drained_at = trial.drained_at.max(drained_at);
-        }
-
-        if is_due_to_queue && may_cut {
-            self.cut_for_timeouts(size, took, now);
-        } else if self.slow_backend_trial().is_some() || self.are_backends_unequal(now) {
-            self.add_to_sample(took, in_flight, None, now);
-        }
-    }
-
     /// Raises the limit if a success shows that the deliveries in flight have not been in a queue.
     fn make_room_for_stuck_deliveries(&mut self, took: Duration, in_flight: u32, now: Duration) {
         let Some((limit, size)) = self.limit.as_ref().zip(self.cut_size(now)) else {
@@ -381,21 +261,9 @@ impl WaitLimit {
         let Some(limit) = &mut self.limit else {
             return true;
         };
-        limit.latency_before_growth = limit.latency_before_growth.min(latency);
-        limit.is_proven |= latency < limit.initial_latency / 2;
-
-        let Some(trial) = limit.trial.take() else {
+        let Some(trial) = limit.failed_trial(latency) else {
             return true;
         };
-        if latency <= trial.latency_max || bugs::on(Bug::UselessWaitLimitKept) {
-            limit.latency_before_growth = Duration::ZERO;
-            return true;
-        }
-
-        if !limit.is_proven && latency > limit.initial_latency.mul_f64(FILLING_FACTOR) {
-            limit.initial_latency = latency;
-            return true;
-        }
 
         if trial.is_for_timeouts {
             self.backend.clear_of_timeouts();
@@ -436,25 +304,21 @@ impl WaitLimit {
         if share < CUT_MIN {
             return 0;
         }
-        (share.min(CUT_MAX) * f64::from(size)) as u32
-    }
 
-    /// `took` is the timeout, or the time after which a gateway has given up.
-    fn cut_for_timeouts(&mut self, size: u32, took: Duration, now: Duration) {
-        self.timeout_cut_at = Some(now);
-        self.round_trip = took;
+        let is_proven = self.limit.as_ref().is_some_and(|limit| limit.is_proven);
+        if !has_slow_backend || is_proven || bugs::on(Bug::SlowBackendCutTooSmall) {
+            return (share.min(CUT_MAX) * f64::from(size)) as u32;
+        }
 
-        // A cut that is still on trial is undone together with this one.
-        let pending = self.slow_backend_trial();
-        let trial = Trial {
-            size_before: pending.map_or(size, |trial| trial.size_before),
-            latency_max: took.mul_f64(TIMEOUT_CUT_LATENCY_SHARE),
-            is_for_slow_backend: true,
-            is_for_timeouts: true,
-            drained_at: now + took,
-        };
-        self.start_trial(trial, took, now);
-        self.resize(TIMEOUT_CUT_SIZE_MIN.max(size / TIMEOUT_CUT_DIVISOR), now);
+        // Requests keep moving from the other backends to the queue of the slow one, which would hide the
+        // effect of a smaller cut. A larger one would make the sample take too long.
+        let initial_size = self.limit.as_ref().map_or(size, |limit| limit.initial_size);
+        let size_min = initial_size - (CUT_MAX * f64::from(initial_size)) as u32;
+        let removed = size.saturating_sub(size_min);
+        if f64::from(removed) < CUT_MIN * f64::from(size) {
+            return 0;
+        }
+        removed
     }
 
     fn start_trial(&mut self, trial: Trial, latency: Duration, now: Duration) {
@@ -473,28 +337,12 @@ impl WaitLimit {
             return;
         };
 
-        if now >= limit.next_growth && !bugs::on(Bug::SlowerJobsKeepWaitLimit) {
-            limit.latency_before_growth = latency;
-            limit.next_growth = now + GROWTH_PERIOD;
-        }
-
         // The fastest of a few long jobs varies even without a queue.
         let noise = WAIT_TARGET / 2 + self.round_trip / 10;
         let own_latency = self.guests.own_latency(now);
-        let has_risen = latency >= own_latency.max(limit.latency_before_growth) + noise;
-        if has_risen || bugs::on(Bug::WaitLimitIgnoresIdleWorkers) {
-            limit.step = 0;
-            return;
+        if let Some(size) = limit.grown_size(latency, own_latency, noise, is_unequal, now) {
+            self.resize(size, now);
         }
-
-        // The queue of one backend shows only once it is long, so a large step would overshoot.
-        limit.step = if is_unequal && !bugs::on(Bug::WaitLimitOutgrowsSlowBackend) {
-            (limit.size / UNEQUAL_GROWTH_DIVISOR).max(1)
-        } else {
-            (2 * limit.step).min(limit.size / 2).max(1)
-        };
-        let size = limit.size + limit.step;
-        self.resize(size, now);
     }
 
     /// Sets the size, which takes full effect at the given time.

@@ -417,3 +417,25 @@ fn keys_do_not_pass_the_limit_for_a_burst_at_will() {
     limit.on_start(SLOTS as usize, millis(1_500));
     assert_eq!(limit.next_pass(), millis(1_800));
 }
+
+#[test]
+fn first_cut_for_one_backend_leaves_14_percent_and_is_kept_if_its_queue_grows_by_5_percent() {
+    let size_after = |latency| {
+        let mut path = Path::new();
+        path.now = alternate(&mut path.limit.backend, &[3_000; 9], 200, 100);
+        let mut sample = |latency, guest| {
+            path.now = path.now.max(path.limit.changed_at) + millis(latency);
+            for _ in 0..16 {
+                path.limit
+                    .on_success(millis(latency), LONG_TIMEOUT, SLOTS, guest, path.now);
+            }
+            path.limit.size(path.now)
+        };
+
+        assert_eq!(sample(3_000, Some(guest(millis(21_000), 1_500))), Some(8));
+        sample(latency, None)
+    };
+
+    assert_eq!(size_after(3_149), None);
+    assert_eq!(size_after(3_151), Some(8));
+}
