@@ -263,3 +263,20 @@ pub fn check_queue_longer_than_timeout(case: &mut Case) -> Verdict {
     require!(timeouts <= 35, "{timeouts} mails timed out");
     Ok(())
 }
+
+/// Some mails need no work, and the orders are not instant either.
+pub fn check_mailing_with_quick_replies(case: &mut Case) -> Verdict {
+    let [mailing, mut orders] = streams(case, 8, 300);
+    orders.latency = Latency::Fixed(case.pick(&[30, 80, 200]));
+    orders.interval = 970;
+
+    let quick = Stream {
+        period: SECOND..SECOND + 1,
+        batch: 1,
+        latency: Latency::Fixed(3),
+        capacity: None,
+        ..mailing.clone()
+    };
+    let orders = run_at_full_speed(case, &[mailing, quick, orders], 1)?;
+    require_short_waits(&orders, SECOND)
+}

@@ -133,10 +133,12 @@ fn tenant_that_is_queued_among_failing_ones_gets_a_probe() {
 
 #[test]
 fn tenants_recover_together_from_a_blocked_thread() {
-    check_seeds(4, |case| {
+    let check = |case: &mut Case| {
         case.urls = Urls::PerTenant(30);
         event_loop::check_blocked_thread(case)
-    });
+    };
+    check_seeds(4, check);
+    replay_seeds(&[72], check);
 }
 
 #[test]
@@ -1265,6 +1267,7 @@ fn one_quick_reply_does_not_leave_workers_idle() {
 #[test]
 fn burst_is_not_topped_up_while_the_queue_is_longer_than_the_timeout() {
     check_seeds(3, long_queue::check_queue_longer_than_timeout);
+    replay_seeds(&[21], long_queue::check_queue_longer_than_timeout);
 }
 
 #[test]
@@ -1293,4 +1296,9 @@ fn backlog_soon_regains_its_speed_after_a_brief_hang() {
 #[test]
 fn jobs_near_their_timeout_keep_most_of_their_concurrency() {
     check_seeds(3, unequal_backends::check_jobs_near_timeout);
+}
+
+#[test]
+fn mailing_with_a_quick_reply_keeps_the_receivers_queue_short() {
+    check_seeds(2, long_queue::check_mailing_with_quick_replies);
 }

@@ -154,16 +154,15 @@ fn watch_success(
             took,
             delay: took - fastest,
             repeated_delay: took.min(previous).saturating_sub(fastest),
-            is_light,
         });
     }
 
-    // A light path is not cut for a slower one, whose jobs are what it waits for itself.
+    // A light path is not cut for a slow one, whose jobs are what it waits for itself.
     let may_be_cut = is_late && is_served_in_order(path, took, now);
     let guest = origin
         .guest
         .filter(|guest| may_be_cut && guest.path != id)
-        .filter(|guest| guest.is_light || !is_light || bugs::on(Bug::QuickPathCutForSlowOne));
+        .filter(|guest| !(is_light && guest.is_slow()) || bugs::on(Bug::QuickPathCutForSlowOne));
     let has_backlog = is_late || path.controller.throttle.backlogs() > 0;
     if guest.is_some() || (has_backlog && took > WAIT_MAX) {
         path.wait_limit

@@ -19,11 +19,14 @@ pub(in crate::executor::flow) struct Guest {
     pub delay: Duration,
     /// The same for the quicker of it and the previous success, which a single slow job does not raise.
     pub repeated_delay: Duration,
-    /// Whether the jobs of the path need hardly any of a worker's time.
-    pub is_light: bool,
 }
 
 impl Guest {
+    /// Returns whether even the fastest job of its path would make others wait noticeably.
+    pub fn is_slow(self) -> bool {
+        self.took - self.delay >= WAIT_TARGET
+    }
+
     pub fn is_recent(self, now: Duration) -> bool {
         now < self.started + self.took + RECENT_FOR
     }

@@ -66,8 +66,19 @@ fn guest(started: Duration, wait: u64) -> Guest {
         took: millis(wait),
         delay: millis(wait),
         repeated_delay: millis(wait),
-        is_light: true,
     }
+}
+
+#[test]
+fn guest_is_slow_if_its_path_has_never_been_quicker_than_250_milliseconds() {
+    let is_slow = |fastest| {
+        let mut guest = guest(Duration::ZERO, 1_000);
+        guest.delay -= millis(fastest);
+        guest.is_slow()
+    };
+
+    assert!(!is_slow(249));
+    assert!(is_slow(250));
 }
 
 #[test]
