@@ -1,6 +1,7 @@
 //! The names and descriptions of the seeded bugs.
 
 use super::flow_control::with_flow_control_bugs;
+use super::wait_limit::with_wait_limit_bugs;
 
 /// Declares each seeded bug with its name and a description. The description must be a single `///`
 /// line.

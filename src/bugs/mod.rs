@@ -15,6 +15,7 @@ compile_error!(
 
 mod catalog;
 mod flow_control;
+mod wait_limit;
 
 pub use catalog::Bug;
 

@@ -63,8 +63,8 @@ impl Limit {
         }
     }
 
-    /// Records the latency of a sample, and ends the trial of the latest cut. Returns that if it was useless.
-    pub fn failed_trial(&mut self, latency: Duration) -> Option<Trial> {
+    /// Records the latency of a sample, and ends the trial of the latest cut. Returns that trial if it has failed.
+    pub fn end_trial(&mut self, latency: Duration) -> Option<Trial> {
         self.latency_before_growth = self.latency_before_growth.min(latency);
         self.is_proven |= latency < self.initial_latency / 2;
 
@@ -86,9 +86,9 @@ impl Limit {
         Some(trial)
     }
 
-    /// Returns the next size, unless the latency of a sample shows a queue. `own_latency` is what it would be
-    /// without one, give or take `noise`.
-    pub fn grown_size(
+    /// Takes a step of growth and returns the new size, unless the latency of a sample shows a queue.
+    /// `own_latency` is what that latency would be without one, give or take `noise`.
+    pub fn step_up(
         &mut self,
         latency: Duration,
         own_latency: Duration,

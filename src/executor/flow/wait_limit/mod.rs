@@ -261,7 +261,7 @@ impl WaitLimit {
         let Some(limit) = &mut self.limit else {
             return true;
         };
-        let Some(trial) = limit.failed_trial(latency) else {
+        let Some(trial) = limit.end_trial(latency) else {
             return true;
         };
 
@@ -340,7 +340,7 @@ impl WaitLimit {
         // The fastest of a few long jobs varies even without a queue.
         let noise = WAIT_TARGET / 2 + self.round_trip / 10;
         let own_latency = self.guests.own_latency(now);
-        if let Some(size) = limit.grown_size(latency, own_latency, noise, is_unequal, now) {
+        if let Some(size) = limit.step_up(latency, own_latency, noise, is_unequal, now) {
             self.resize(size, now);
         }
     }

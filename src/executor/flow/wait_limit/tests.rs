@@ -450,3 +450,39 @@ fn first_cut_for_one_backend_leaves_14_percent_and_is_kept_if_its_queue_grows_by
     assert_eq!(size_after(3_149), None);
     assert_eq!(size_after(3_151), Some(8));
 }
+
+#[test]
+fn cut_is_judged_by_the_requests_that_start_three_timeouts_later_if_they_keep_timing_out() {
+    let mut limit = WaitLimit::new(millis(200), TIMEOUT);
+    for _ in 0..4 {
+        limit.on_overtaken_timeout(TIMEOUT, 5, true, TIMEOUT);
+    }
+
+    // One request starts each second after the cut, and times out.
+    let last_start = (0..100).find(|second| {
+        let now = 2 * TIMEOUT + Duration::from_secs(*second);
+        limit.last_success = now;
+        limit.on_overtaken_timeout(TIMEOUT, 4, true, now);
+        limit.size(now).is_none()
+    });
+
+    // The sample consists of 16 results.
+    assert_eq!(last_start, Some(30 + 15));
+}
+
+#[test]
+fn limit_for_unequal_backends_grows_by_a_fifth() {
+    let mut limit = Limit::new(30, millis(3_000), Duration::ZERO);
+
+    let size = limit.step_up(millis(200), millis(200), millis(125), true, Duration::ZERO);
+    assert_eq!(size, Some(36));
+}
+
+#[test]
+fn proven_limit_for_one_backend_aims_for_a_wait_of_half_a_second() {
+    let mut limit = Path::limited().limit;
+    limit.round_trip = millis(2_000);
+
+    assert_eq!(limit.excess(40, millis(1_500), true), 20);
+    assert_eq!(limit.excess(40, millis(1_500), false), 25);
+}

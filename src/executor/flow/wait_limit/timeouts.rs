@@ -51,26 +51,38 @@ impl WaitLimit {
             self.backend.suspect_of_timeouts(took, now);
         }
 
-        let has_evidence = self.backend.explains_timeouts(now) || has_guest_timed_out;
-        let is_due_to_queue = self.backend.are_timeouts_frequent()
-            && (has_evidence || bugs::on(Bug::HangsTakenForSlowBackend))
-            && !bugs::on(Bug::SlowBackendKeepsTimingOut);
+        let is_due_to_queue = self.are_timeouts_due_to_queue(has_guest_timed_out, now);
+        if is_due_to_queue {
+            self.extend_trial(took, now);
+        }
+
         let size = in_flight.min(self.cut_size(now).unwrap_or(u32::MAX));
         let may_cut =
             size > TIMEOUT_CUT_SIZE_MIN && self.timeout_pause.is_over(now) && is_after_cut;
-
-        if is_due_to_queue
-            && let Some(cut_at) = self.timeout_cut_at
-            && let Some(trial) = self.limit.as_mut().and_then(|limit| limit.trial.as_mut())
-        {
-            let drained_at = (now + took / 2).min(cut_at + DRAIN_TIMEOUTS_MAX * took);
-            trial.drained_at = trial.drained_at.max(drained_at);
-        }
-
         if is_due_to_queue && may_cut {
             self.cut_for_timeouts(size, took, now);
         } else if self.slow_backend_trial().is_some() || self.are_backends_unequal(now) {
             self.add_to_sample(took, in_flight, None, now);
+        }
+    }
+
+    fn are_timeouts_due_to_queue(&self, has_guest_timed_out: bool, now: Duration) -> bool {
+        let has_evidence = self.backend.explains_timeouts(now)
+            || has_guest_timed_out
+            || bugs::on(Bug::HangsTakenForSlowBackend);
+
+        has_evidence
+            && self.backend.are_timeouts_frequent()
+            && !bugs::on(Bug::SlowBackendKeepsTimingOut)
+    }
+
+    /// Gives the backend more time to work through the requests that have timed out.
+    fn extend_trial(&mut self, took: Duration, now: Duration) {
+        if let Some(cut_at) = self.timeout_cut_at
+            && let Some(trial) = self.limit.as_mut().and_then(|limit| limit.trial.as_mut())
+        {
+            let drained_at = (now + took / 2).min(cut_at + DRAIN_TIMEOUTS_MAX * took);
+            trial.drained_at = trial.drained_at.max(drained_at);
         }
     }
 

@@ -1,0 +1,59 @@
+//! The seeded bugs of the limit that keeps a backlog from making its receiver's queue long.
+
+/// Declares the given bugs and those of that limit, with the macro `bugs` of `catalog.rs`.
+macro_rules! with_wait_limit_bugs {
+    ($($others:tt)*) => { bugs! {
+        $($others)*
+
+        /// Seeded bug: other paths wait behind all the requests of a backlog in their receiver's queue.
+        BacklogFillsReceiversQueue = "backlog-fills-receivers-queue",
+        /// Seeded bug: a backlog stays limited although its receiver has only become slower.
+        UselessWaitLimitKept = "useless-wait-limit-kept",
+        /// Seeded bug: a backlog is cut again at once after a cut that did not shorten any wait.
+        UselessWaitLimitRepeated = "useless-wait-limit-repeated",
+        /// Seeded bug: a node that has never seen the receiver's queue empty takes the wait for normal.
+        LateNodeKeepsQueue = "late-node-keeps-queue",
+        /// Seeded bug: a backlog's limit hardly grows after its receiver's queue has emptied.
+        WaitLimitIgnoresIdleWorkers = "wait-limit-ignores-idle-workers",
+        /// Seeded bug: a backlog fills its receiver's queue again because its last cut had little effect.
+        SmallCutEndsWaitLimit = "small-cut-ends-wait-limit",
+        /// Seeded bug: a throttle ends because a backlog is already held for the sake of other paths.
+        WaitLimitEndsThrottle = "wait-limit-ends-throttle",
+        /// Seeded bug: requests that wait for a connection are taken for a queue in front of the workers.
+        StuckRequestsTakenForQueue = "stuck-requests-taken-for-queue",
+        /// Seeded bug: a backlog is cut although its receiver is slow to replace the connections that this closes.
+        WaitLimitClosesConnections = "wait-limit-closes-connections",
+        /// Seeded bug: deliveries that hang stop a path whose concurrency has been cut for its neighbours.
+        StuckRequestsFillWaitLimit = "stuck-requests-fill-wait-limit",
+        /// Seeded bug: a backlog that is spread over many keys counts as being on time.
+        KeyedBacklogTakenForGuest = "keyed-backlog-taken-for-guest",
+        /// Seeded bug: a limit never grows while jobs that have become slower look like a short queue.
+        SlowerJobsKeepWaitLimit = "slower-jobs-keep-wait-limit",
+        /// Seeded bug: after one quick reply, the usual latency of a backlog's jobs is taken for a queue for good.
+        QuickReplyLeavesWorkersIdle = "quick-reply-leaves-workers-idle",
+        /// Seeded bug: a quick path that is catching up is cut for the slow one whose jobs have delayed it.
+        QuickPathCutForSlowOne = "quick-path-cut-for-slow-one",
+        /// Seeded bug: a cut that seemed useless is not repeated although the latency has risen since it was undone.
+        MisjudgedCutNotRepeated = "misjudged-cut-not-repeated",
+        /// Seeded bug: the quick replies of one backend hide the queue of another.
+        QuickBackendHidesQueue = "quick-backend-hides-queue",
+        /// Seeded bug: any mix of short and long jobs is taken for the queue of one backend.
+        VariedJobsTakenForQueue = "varied-jobs-taken-for-queue",
+        /// Seeded bug: a backlog keeps its concurrency although its requests time out in the queue of one backend.
+        SlowBackendKeepsTimingOut = "slow-backend-keeps-timing-out",
+        /// Seeded bug: tasks that hang are taken for the queue of one backend.
+        HangsTakenForSlowBackend = "hangs-taken-for-slow-backend",
+        /// Seeded bug: the limit for the queue of one backend grows in doubling steps.
+        WaitLimitOutgrowsSlowBackend = "wait-limit-outgrows-slow-backend",
+        /// Seeded bug: each success of a burst is replaced although the receiver's queue is longer than the timeout.
+        BurstToppedUpPastTimeout = "burst-topped-up-past-timeout",
+        /// Seeded bug: the limit for such a burst ends although its requests have begun to time out.
+        BurstRepeatedAfterTimeouts = "burst-repeated-after-timeouts",
+        /// Seeded bug: the first cut for the queue of one backend is too small to show an effect.
+        SlowBackendCutTooSmall = "slow-backend-cut-too-small",
+        /// Seeded bug: a cut counts as useless although the queue of one backend has grown since.
+        FillingBackendEndsWaitLimit = "filling-backend-ends-wait-limit",
+    } };
+}
+
+pub(super) use with_wait_limit_bugs;
