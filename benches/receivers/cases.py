@@ -28,6 +28,7 @@ class Goal(Enum):
 
     ON_TIME = "at most 1 s late"
     MOSTLY_ON_TIME = "nine in ten at most 1 s late"
+    ANSWERED = "nine in ten answered within 2 s"
     STARTED = "at most 60 s late"
     CAPACITY = "90 % of the capacity, once it is known"
     SPARED = "at most 10 requests a second, and caught up within 20 s"
@@ -46,6 +47,8 @@ class Stream:
     latency_ms: int = 0
     #: Each request takes up to this share more or less than that.
     spread: float = 0
+    #: Whether the times are exponentially distributed instead, up to five times the mean.
+    is_exponential: bool = False
     #: The number of tasks that fall due together.
     batch: int = 1
     #: The stream's own requests beyond this many a second get 429.
@@ -53,6 +56,8 @@ class Stream:
     #: Limits the number of tasks.
     count: int | None = None
     attempts: int | None = None
+    #: The first task is due this many seconds after the start of the run.
+    delay: int = 0
     #: The tasks take turns with these values of the label `tenant`.
     tenants: tuple[str, ...] = ("a",)
 
@@ -76,12 +81,23 @@ class Behaviour:
 
 
 @dataclass(frozen=True)
+class Balancer:
+    """Makes nginx spread the requests over several backends."""
+
+    #: The number of workers of each.
+    workers: tuple[int, ...]
+    #: Otherwise the backends take turns.
+    uses_least_conn: bool = False
+
+
+@dataclass(frozen=True)
 class Case:
     kind: str
     streams: list[Stream]
     behaviour: Behaviour = field(default_factory=Behaviour)
     #: The settings of an endpoint for the first stream's application.
     endpoint: dict[str, object] | None = None
+    balancer: Balancer | None = None
     #: Overrides the length of the run, in seconds.
     seconds: int | None = None
     server: Server = Server.NODE_H1
@@ -191,6 +207,27 @@ SHARING = [
     ),
 ]
 
+QUICK_MAILS = Stream("/mails", 10_000, Goal.CAPACITY, latency_ms=200, spread=0.1, count=8_000, delay=5)
+VARIED_MAILS = replace(QUICK_MAILS, is_exponential=True)
+SLOW_MAILS = replace(QUICK_MAILS, latency_ms=2_000, spread=0.5, count=600)
+QUEUED_ORDERS = Stream("/orders", 1.7, Goal.ANSWERED, app="checkout", latency_ms=10)
+
+
+def balanced(kind: str, mails: Stream, balancer: Balancer) -> Case:
+    return Case(kind, [mails, QUEUED_ORDERS], balancer=balancer, server=Server.NGINX_H1)
+
+
+#: In these, the receiver rejects nothing, and queues whatever its workers cannot take.
+QUEUEING = [
+    Case("queue-shared", [QUICK_MAILS, QUEUED_ORDERS], Behaviour(workers=4)),
+    Case("queue-cold", [replace(QUICK_MAILS, delay=0), QUEUED_ORDERS], Behaviour(workers=4)),
+    Case("queue-slow-jobs", [SLOW_MAILS, QUEUED_ORDERS], Behaviour(workers=8)),
+    balanced("queue-round-robin", QUICK_MAILS, Balancer((4, 2))),
+    balanced("queue-round-robin-varied", VARIED_MAILS, Balancer((8, 2))),
+    balanced("queue-least-conn", QUICK_MAILS, Balancer((8, 4, 1), uses_least_conn=True)),
+    balanced("queue-least-conn-varied", VARIED_MAILS, Balancer((8, 8, 2), uses_least_conn=True)),
+]
+
 REFUSED_NODE = Case(
     "refused-node", [Stream("/orders", 10, Goal.DONE, count=1_000, attempts=3)], Behaviour(refused_node=3), nodes=3
 )
@@ -202,4 +239,5 @@ def all_cases() -> Iterator[Case]:
             yield from (replace(case, server=server, nodes=nodes) for server in Server)
         yield from (replace(case, nodes=nodes) for case in OTHERS)
         yield from (replace(case, nodes=nodes, seconds=64) for case in SHARING)
+        yield from (replace(case, nodes=nodes, seconds=100) for case in QUEUEING)
     yield REFUSED_NODE

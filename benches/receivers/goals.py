@@ -6,7 +6,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path
 
-from .cases import Goal
+from .cases import Case, Goal
 from .load import Load
 
 #: An outage counts as known after this many seconds.
@@ -46,6 +46,8 @@ def judge(load: Load, requests: dict[str, list[Request]]) -> Verdict:
             return judge_lateness(load, tasks, limit=1)
         case Goal.MOSTLY_ON_TIME:
             return judge_late_share(load, tasks)
+        case Goal.ANSWERED:
+            return judge_answers(load, tasks)
         case Goal.STARTED:
             return judge_lateness(load, tasks, limit=60)
         case Goal.CAPACITY:
@@ -68,6 +70,25 @@ def lateness_of(load: Load, tasks: list[list[Request]]) -> list[float]:
 
 def count_rejections(tasks: list[list[Request]]) -> int:
     return sum(request.status in (429, 503) for task in tasks for request in task)
+
+
+def count_timeouts(tasks: list[list[Request]]) -> int:
+    return sum(request.status == 0 for task in tasks for request in task)
+
+
+def judge_answers(load: Load, tasks: list[list[Request]]) -> Verdict:
+    """Includes the time that a request spends in the receiver's queue, except for the length of one other job."""
+    waits = []
+    for number, task in enumerate(tasks):
+        ended = min((request.ended for request in task if request.status == 200), default=float("inf"))
+        waits.append((ended - load.due_ms(number)) / 1000)
+
+    waits.sort()
+    median, ninth_decile = waits[len(waits) // 2], waits[len(waits) * 9 // 10]
+    longest_job = max(stream.latency_ms for stream in load.case.streams) / 1000
+
+    figures = f"answered after {median:.1f} s at the median, nine in ten after {ninth_decile:.1f} s"
+    return Verdict(ninth_decile <= 2 + longest_job, f"{figures}, {count_timeouts(tasks)} timeouts")
 
 
 def judge_late_share(load: Load, tasks: list[list[Request]]) -> Verdict:
@@ -104,7 +125,17 @@ def capacity_left_for(load: Load) -> float:
         return (behaviour.rate - sum(stream.rate for stream in steady)) / backlogs
 
     busy_ms = sum(stream.rate * stream.latency_ms for stream in others)
-    return (behaviour.workers * 1000 - busy_ms) / load.stream.latency_ms
+    return (usable_workers(load.case) * 1000 - busy_ms) / load.stream.latency_ms
+
+
+def usable_workers(case: Case) -> int:
+    if not case.balancer:
+        return case.behaviour.workers
+    if case.balancer.uses_least_conn:
+        return sum(case.balancer.workers)
+
+    # Each backend gets as many requests as the weakest.
+    return len(case.balancer.workers) * min(case.balancer.workers)
 
 
 def judge_throughput(load: Load, tasks: list[list[Request]]) -> Verdict:
@@ -115,7 +146,8 @@ def judge_throughput(load: Load, tasks: list[list[Request]]) -> Verdict:
         return sum(second <= end < load.seconds for end in ends) / (capacity * (load.seconds - second))
 
     steady = share_from(min(CAPACITY_KNOWN_AFTER, load.seconds // 2))
-    figures = f"{steady:.1%} of the capacity ({share_from(0):.1%} with the start), {count_rejections(tasks)} rejections"
+    figures = f"{steady:.1%} of the capacity ({share_from(load.stream.delay):.1%} with the start)"
+    figures += f", {count_rejections(tasks)} rejections, {count_timeouts(tasks)} timeouts"
     return Verdict(steady >= 0.9, figures)
 
 

@@ -37,7 +37,8 @@ class Load:
 
     def count_before(self, second: float) -> int:
         batch = self.stream.batch
-        count = batch * math.ceil(min(second, self.seconds) * self.stream.rate / batch)
+        elapsed = max(0, min(second, self.seconds) - self.stream.delay)
+        count = batch * math.ceil(elapsed * self.stream.rate / batch)
         return min(count, self.stream.count or count)
 
     def task_id(self, number: int) -> str:
@@ -45,7 +46,7 @@ class Load:
 
     def due_ms(self, number: int) -> int:
         first_of_batch = number - number % self.stream.batch
-        return round(1000 * (self.start + first_of_batch / self.stream.rate))
+        return round(1000 * (self.start + self.stream.delay + first_of_batch / self.stream.rate))
 
     def tasks_in(self, second: int) -> Iterator[dict[str, object]]:
         stream = self.stream
@@ -54,6 +55,7 @@ class Load:
             "status": stream.status,
             "ms": stream.latency_ms,
             "spread": stream.spread,
+            "exponential": int(stream.is_exponential),
             "limit": stream.limit,
         }
         url = f"{self.origin}{stream.path}?{urllib.parse.urlencode(query)}"

@@ -4,12 +4,12 @@ import json
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from runner.servers import await_ready, free_ports, output, running
 
-from .cases import Case
+from .cases import Behaviour, Case
 
 NGINX_CONFIG = """
 daemon off;
@@ -27,7 +27,7 @@ http {{
 """
 #: nginx must close an idle connection before Node.js does, which is after five seconds.
 NGINX_SERVER = """
-    upstream backend{port} {{ server 127.0.0.1:{backend}; keepalive 256; keepalive_timeout 3s; }}
+    upstream backend{port} {{ {upstream} keepalive 256; keepalive_timeout 3s; }}
     server {{ listen 127.0.0.1:{port} {protocol}; location / {{ proxy_pass http://backend{port}; }} }}
 """
 
@@ -48,22 +48,37 @@ def create_certificate(directory: Path) -> None:
     output(*command, "-keyout", directory / "key.pem", "-out", directory / "cert.pem")
 
 
+def backends_of(case: Case) -> list[Behaviour]:
+    if not case.balancer:
+        return [case.behaviour]
+    return [replace(case.behaviour, workers=workers) for workers in case.balancer.workers]
+
+
+def nginx_server(case: Case, port: str, backend_ports: list[str]) -> str:
+    directives = [f"server 127.0.0.1:{backend};" for backend in backend_ports]
+    if case.balancer and case.balancer.uses_least_conn:
+        directives.insert(0, "least_conn;")
+
+    protocol = "ssl http2" if case.server.is_http2 else ""
+    return NGINX_SERVER.format(port=port, upstream=" ".join(directives), protocol=protocol)
+
+
 @contextmanager
 def start(directory: Path, cases: list[Case]) -> Iterator[Origins]:
     create_certificate(directory)
-    ports = free_ports(2 * len(cases))
+    ports = iter(free_ports(sum(1 + len(backends_of(case)) for case in cases)))
 
     urls = {}
     backends = []
     proxies = []
-    for case, backend, proxy in zip(cases, ports[::2], ports[1::2], strict=True):
+    for case in cases:
         server = case.server
-        backends.append(
-            {"port": int(backend), "http2": server.is_http2 and not server.is_nginx} | asdict(case.behaviour)
-        )
-        proxies.append(
-            NGINX_SERVER.format(port=proxy, backend=backend, protocol="ssl http2" if server.is_http2 else "")
-        )
+        proxy = next(ports)
+        behaviours = {next(ports): behaviour for behaviour in backends_of(case)}
+        for backend, behaviour in behaviours.items():
+            backends.append({"port": int(backend), "http2": server.is_http2 and not server.is_nginx} | asdict(behaviour))
+
+        proxies.append(nginx_server(case, proxy, list(behaviours)))
         urls[case.name] = (
             f"{'https' if server.is_http2 else 'http'}://127.0.0.1:{proxy if server.is_nginx else backend}"
         )
@@ -81,6 +96,6 @@ def start(directory: Path, cases: list[Case]) -> Iterator[Origins]:
         running(["node", str(Path(__file__).with_name("receiver.mjs").resolve()), str(node_config)], request_log),
         running(["nginx", "-e", "stderr", "-c", str(nginx_config)], nginx_log),
     ):
-        await_ready(lambda: socket.create_connection(("127.0.0.1", int(ports[-2]))).close(), request_log)
-        await_ready(lambda: socket.create_connection(("127.0.0.1", int(ports[-1]))).close(), nginx_log)
+        await_ready(lambda: socket.create_connection(("127.0.0.1", int(backend))).close(), request_log)
+        await_ready(lambda: socket.create_connection(("127.0.0.1", int(proxy))).close(), nginx_log)
         yield Origins(urls, directory / "cert.pem", request_log)

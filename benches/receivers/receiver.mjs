@@ -51,6 +51,17 @@ function workerPool(/** @type {number} */ workers) {
   };
 }
 
+/** Returns how many milliseconds a request takes once it has a worker. */
+function jobLength(/** @type {URLSearchParams} */ query) {
+  const mean = Number(query.get("ms"));
+  if (Number(query.get("exponential"))) {
+    return mean * Math.min(5, -Math.log(Math.random()));
+  }
+
+  const deviation = Number(query.get("spread")) * (2 * Math.random() - 1);
+  return mean * (1 + deviation);
+}
+
 function serve(/** @type {Origin} */ origin) {
   const isAllowed = origin.rate ? rateLimit(origin.rate, origin.burst || origin.rate) : () => true;
   const work = origin.workers ? workerPool(origin.workers) : sleep;
@@ -88,9 +99,8 @@ function serve(/** @type {Origin} */ origin) {
       return origin.full_status;
     }
 
-    const deviation = Number(query.get("spread")) * (2 * Math.random() - 1);
     accepted += 1;
-    await work(Number(query.get("ms")) * (1 + deviation));
+    await work(jobLength(query));
     accepted -= 1;
     return Number(query.get("status"));
   }
