@@ -29,30 +29,38 @@ macro_rules! with_wait_limit_bugs {
         KeyedBacklogTakenForGuest = "keyed-backlog-taken-for-guest",
         /// Seeded bug: a limit never grows while jobs that have become slower look like a short queue.
         SlowerJobsKeepWaitLimit = "slower-jobs-keep-wait-limit",
-        /// Seeded bug: after one quick reply, the usual latency of a backlog's jobs is taken for a queue for good.
-        QuickReplyLeavesWorkersIdle = "quick-reply-leaves-workers-idle",
         /// Seeded bug: a quick path that is catching up is cut for the slow one whose jobs have delayed it.
         QuickPathCutForSlowOne = "quick-path-cut-for-slow-one",
         /// Seeded bug: a cut that seemed useless is not repeated although the latency has risen since it was undone.
         MisjudgedCutNotRepeated = "misjudged-cut-not-repeated",
         /// Seeded bug: the quick replies of one backend hide the queue of another.
         QuickBackendHidesQueue = "quick-backend-hides-queue",
-        /// Seeded bug: any mix of short and long jobs is taken for the queue of one backend.
+        /// Seeded bug: any mix of short and long jobs is taken for a queue.
         VariedJobsTakenForQueue = "varied-jobs-taken-for-queue",
-        /// Seeded bug: a backlog keeps its concurrency although its requests time out in the queue of one backend.
-        SlowBackendKeepsTimingOut = "slow-backend-keeps-timing-out",
-        /// Seeded bug: tasks that hang are taken for the queue of one backend.
-        HangsTakenForSlowBackend = "hangs-taken-for-slow-backend",
-        /// Seeded bug: the limit for the queue of one backend grows in doubling steps.
+        /// Seeded bug: a limit grows while other paths wait in the queue of one backend.
         WaitLimitOutgrowsSlowBackend = "wait-limit-outgrows-slow-backend",
         /// Seeded bug: each success of a burst is replaced although the receiver's queue is longer than the timeout.
         BurstToppedUpPastTimeout = "burst-topped-up-past-timeout",
         /// Seeded bug: the limit for such a burst ends although its requests have begun to time out.
         BurstRepeatedAfterTimeouts = "burst-repeated-after-timeouts",
-        /// Seeded bug: the first cut for the queue of one backend is too small to show an effect.
-        SlowBackendCutTooSmall = "slow-backend-cut-too-small",
-        /// Seeded bug: a cut counts as useless although the queue of one backend has grown since.
-        FillingBackendEndsWaitLimit = "filling-backend-ends-wait-limit",
+        /// Seeded bug: the queue that a burst meets is noticed only from later signs.
+        BurstShowsNoQueue = "burst-shows-no-queue",
+        /// Seeded bug: a queue that builds up gradually is not noticed without other paths.
+        RisingLatencyIgnored = "rising-latency-ignored",
+        /// Seeded bug: a backlog keeps its concurrency although its own requests come close to their timeout in a queue.
+        BacklogTimesOutInQueue = "backlog-times-out-in-queue",
+        /// Seeded bug: the first cut of a burst counts as useless because the queue was still filling.
+        FillingQueueEndsWaitLimit = "filling-queue-ends-wait-limit",
+        /// Seeded bug: a limit does not grow although other paths no longer wait.
+        QuickGuestsIgnored = "quick-guests-ignored",
+        /// Seeded bug: the slow jobs of another path are taken for waits although it has always had them.
+        UsualLatencyUnknown = "usual-latency-unknown",
+        /// Seeded bug: a backlog is first cut only after a whole round trip through its receiver's queue.
+        FirstCutAwaitsSample = "first-cut-awaits-sample",
+        /// Seeded bug: tasks that hang are taken for a queue although no success has been slow.
+        HangsTakenForQueue = "hangs-taken-for-queue",
+        /// Seeded bug: a queue is not suspected although paths that used to be quick wait in it.
+        SlowGuestsShowNoQueue = "slow-guests-show-no-queue",
     } };
 }
 

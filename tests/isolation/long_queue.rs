@@ -280,3 +280,19 @@ pub fn check_mailing_with_quick_replies(case: &mut Case) -> Verdict {
     let orders = run_at_full_speed(case, &[mailing, quick, orders], 1)?;
     require_short_waits(&orders, SECOND)
 }
+
+/// The orders take up to three seconds by themselves, with or without a queue.
+pub fn check_slow_orders(case: &mut Case) -> Verdict {
+    let (workers, latency) = case.pick(&[(56, 2 * SECOND), (16, SECOND)]);
+    let [mut mailing, mut orders] = streams(case, workers, latency);
+    mailing.period = 20 * SECOND..20 * SECOND + 1;
+    orders.latency = Latency::Uniform(3 * SECOND);
+    orders.interval = 970;
+
+    // The orders have workers of their own, so the mailing can be just as quick as it is alone.
+    orders.capacity = None;
+    if workers == 56 {
+        mailing.capacity = None;
+    }
+    run_at_full_speed(case, &[mailing, orders], 1).map(drop)
+}

@@ -1302,3 +1302,23 @@ fn jobs_near_their_timeout_keep_most_of_their_concurrency() {
 fn mailing_with_a_quick_reply_keeps_the_receivers_queue_short() {
     check_seeds(2, long_queue::check_mailing_with_quick_replies);
 }
+
+#[test]
+fn orders_that_are_slow_by_themselves_do_not_slow_a_mailing() {
+    check_seeds(3, long_queue::check_slow_orders);
+}
+
+#[test]
+fn weak_backend_that_gets_fewer_requests_has_a_short_queue_too() {
+    check_seeds(2, unequal_backends::check_least_connections);
+}
+
+#[test]
+fn cluster_is_cut_before_the_weakest_backend_times_out() {
+    check_seeds(3, unequal_backends::check_first_timeouts);
+}
+
+#[test]
+fn backlog_that_grows_slowly_is_kept_from_timing_out_at_the_weakest_backend() {
+    check_seeds(3, unequal_backends::check_growing_backlog);
+}

@@ -413,6 +413,10 @@ impl Receiver {
                 pool.wait_for_worker(workers, queue, latency, now)
             }
             Some(Capacity::Backends(workers)) => pool.wait_for_backend(workers, latency, now),
+            Some(Capacity::LeastBusyBackends(workers)) => {
+                pool.skip_busier_backends(now);
+                pool.wait_for_backend(workers, latency, now)
+            }
             Some(Capacity::Semaphore { workers }) => pool
                 .wait_for_worker(workers, 0, latency, now)
                 .map_err(|_| 429),
@@ -466,6 +470,17 @@ impl Pool {
 
         self.used += 1.0;
         Ok(0)
+    }
+
+    fn skip_busier_backends(&mut self, now: u64) {
+        let requests = |(_, backend): &(u64, Pool)| {
+            let waiting = backend.queue.iter().filter(|start| **start > now);
+            let running = backend.workers.iter().filter(|Reverse(free)| *free > now);
+            waiting.count() + running.count()
+        };
+
+        let least_busy = (0..self.backends.len()).min_by_key(|at| requests(&self.backends[*at]));
+        self.backends.rotate_left(least_busy.unwrap_or(0));
     }
 
     fn wait_for_backend(&mut self, workers: &[u64], latency: u64, now: u64) -> Result<u64, u16> {

@@ -1,7 +1,8 @@
-//! A mailing to a load balancer that sends the weakest of its backends as many requests as the others.
+//! A mailing to a load balancer that sends the weakest of its backends more requests than it can serve.
 
 use crate::case::{Case, Verdict, require};
-use crate::handover::{mailing_and_orders, run, time_to_deliver};
+use crate::cluster::TaskReport;
+use crate::handover::{MAILING_TIME, mailing_and_orders, run, time_to_deliver};
 use crate::long_queue::{LEARNING_TIME, require_short_waits, run_at_full_speed};
 use crate::workload::*;
 
@@ -29,6 +30,13 @@ fn streams(case: &mut Case, backends: &'static [u64]) -> [Stream; 2] {
     [mailing, orders]
 }
 
+fn count_timeouts(streams: &[Vec<TaskReport>], from: u64) -> usize {
+    let requests = streams.iter().flatten().flat_map(|task| &task.requests);
+    requests
+        .filter(|request| request.start >= from && !request.succeeded)
+        .count()
+}
+
 pub fn check_orders(case: &mut Case) -> Verdict {
     let backends: &[u64] = case.pick(&[&[4, 2][..], &[8, 2], &[4, 4, 2]]);
     let streams = streams(case, backends);
@@ -45,12 +53,51 @@ pub fn check_timeouts(case: &mut Case) -> Verdict {
         streams.pop();
     }
 
-    let tasks = run(case, streams, 3);
-    let requests = tasks.iter().flatten().flat_map(|task| &task.requests);
-    let timeouts = requests
-        .filter(|request| request.start >= LEARNING_TIME && !request.succeeded)
-        .count();
+    let timeouts = count_timeouts(&run(case, streams, 3), LEARNING_TIME);
     require!(timeouts <= 20, "{timeouts} requests still timed out");
+    Ok(())
+}
+
+/// The weak backend holds only its share of the requests, but each of them waits for seconds.
+pub fn check_least_connections(case: &mut Case) -> Verdict {
+    let backends: &[u64] = case.pick(&[&[8, 4, 1][..], &[8, 8, 1]]);
+    let mut streams = streams(case, backends);
+    streams[0].capacity = Some(Capacity::LeastBusyBackends(backends));
+    streams[0].batch = backends.iter().sum::<u64>() * MAILING_TIME / LATENCY;
+
+    let orders = run_at_full_speed(case, &streams, 1)?;
+    require_short_waits(&orders, 2_500)
+}
+
+/// The weak backend can just serve its share of the first requests in time, but not of their replacements.
+pub fn check_first_timeouts(case: &mut Case) -> Verdict {
+    let mut streams = Vec::from(streams(case, &[4, 2]));
+    if case.one_in(2) {
+        streams.pop();
+    }
+
+    let timeouts = count_timeouts(&run(case, streams, 3), 0);
+    require!(timeouts <= 40, "{timeouts} requests timed out");
+    Ok(())
+}
+
+/// The tasks fall due a little faster than the receiver can serve them, so there is no burst.
+pub fn check_growing_backlog(case: &mut Case) -> Verdict {
+    let [mailing, orders] = streams(case, &[4, 2]);
+    let mailing = Stream {
+        period: mailing.period.start..MINUTE,
+        interval: case.pick(&[20, 30]),
+        batch: 1,
+        ..mailing
+    };
+
+    let mut streams = vec![mailing, orders];
+    if case.one_in(2) {
+        streams.pop();
+    }
+
+    let timeouts = count_timeouts(&run(case, streams, 3), 0);
+    require!(timeouts <= 100, "{timeouts} requests timed out");
     Ok(())
 }
 

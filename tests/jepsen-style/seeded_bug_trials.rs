@@ -311,23 +311,27 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::LateNodeKeepsQueue
         | Bug::WaitLimitIgnoresIdleWorkers
         | Bug::WaitLimitEndsThrottle
+        | Bug::BurstShowsNoQueue
         | Bug::StuckRequestsTakenForQueue
         | Bug::WaitLimitClosesConnections
         | Bug::NodesKeepOverflowingQueue
         | Bug::SlowerJobsKeepWaitLimit
-        | Bug::QuickReplyLeavesWorkersIdle
+        | Bug::RisingLatencyIgnored
         | Bug::QuickPathCutForSlowOne
         | Bug::MisjudgedCutNotRepeated
         | Bug::QuickBackendHidesQueue
         | Bug::VariedJobsTakenForQueue
-        | Bug::SlowBackendKeepsTimingOut
-        | Bug::HangsTakenForSlowBackend
+        | Bug::BacklogTimesOutInQueue
+        | Bug::FillingQueueEndsWaitLimit
         | Bug::WaitLimitOutgrowsSlowBackend
         | Bug::BurstToppedUpPastTimeout
         | Bug::BurstRepeatedAfterTimeouts
-        | Bug::SlowBackendCutTooSmall
-        | Bug::FillingBackendEndsWaitLimit
+        | Bug::QuickGuestsIgnored
+        | Bug::UsualLatencyUnknown
         | Bug::SmallCutEndsWaitLimit
+        | Bug::FirstCutAwaitsSample
+        | Bug::HangsTakenForQueue
+        | Bug::SlowGuestsShowNoQueue
         | Bug::LoneGuestRisksRejection
         | Bug::BusyPoolTakenForQuota
         | Bug::OwnLimitsShareThrottle

@@ -7,7 +7,7 @@ use super::gates::{Gate, Gates, Scope};
 use super::key::{GateId, GateKind};
 use super::place_gates::is_beside_backlog;
 use super::target_feedback::Signal;
-use super::wait_limit::{Guest, WAIT_MAX, WaitLimit};
+use super::wait_limit::{Ending, Guest, WAIT_MAX, WATCHED_FROM, WaitLimit};
 use super::{FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 
@@ -15,17 +15,8 @@ use crate::bugs::{self, Bug};
 const TIMER_STEP_MS: u64 = 250;
 /// A path counts as late for this many round trips after a late delivery. Its retries are on time, for example.
 const LATE_FOR_ROUNDS: u32 = 2;
-/// The timeout of a guest counts if its path had a success at most this long before it started.
-const HEALTHY_FOR: Duration = Duration::from_secs(30);
-
-/// Returns whether successes that take this long account for at least half of a path's deliveries in flight.
-/// Otherwise they are overtaking the rest, which may be long jobs or be waiting for a connection.
-fn is_served_in_order(path: &Scope, took: Duration, now: Duration) -> bool {
-    let per_second = path.controller.throttle.successes_per_second(now).max(1);
-    let explained = f64::from(per_second) * took.as_secs_f64();
-
-    2.0 * explained >= path.in_flight as f64 || bugs::on(Bug::StuckRequestsTakenForQueue)
-}
+/// A path shows its usual latency only while the other paths have fewer deliveries than this in flight.
+const BUSY_FROM: usize = 16;
 
 /// Returns whether the origin is slow to accept connections. A cut would leave some of the open ones idle until
 /// they close, and all paths need them.
@@ -35,11 +26,6 @@ fn is_short_of_connections(origin: &Scope, now: Duration) -> bool {
     };
     (queue.limit(now).is_some() || queue.is_unanswered(now))
         && !bugs::on(Bug::WaitLimitClosesConnections)
-}
-
-/// Returns whether a delivery is a first attempt of a path that keeps up with its tasks, beside a backlog.
-fn is_guest(key: &FlowKey, path: &Scope, origin: &Scope, is_late: bool) -> bool {
-    !is_late && !key.kind.is_retry() && is_beside_backlog(path, origin)
 }
 
 impl Gates {
@@ -79,6 +65,22 @@ impl Gates {
     }
 }
 
+impl Scope {
+    /// Records the start of a path's delivery before it counts as in flight.
+    pub(super) fn watch_start(&mut self, now: Duration) {
+        if self.wait_limit.is_none() && self.in_flight >= WATCHED_FROM {
+            let last_success = self.controller.last_success;
+            let ended = last_success.map_or(Duration::ZERO, |success| success.ended);
+            let limit = WaitLimit::new(self.in_flight as u32, ended, now);
+            self.wait_limit = Some(Box::new(limit));
+        }
+
+        if let Some(limit) = &mut self.wait_limit {
+            limit.on_start(self.in_flight, now);
+        }
+    }
+}
+
 impl Flows {
     /// Records a result before its scopes do. The delivery has started `lateness` after it was due.
     pub(super) fn watch_waits(
@@ -88,92 +90,77 @@ impl Flows {
         feedback: &TargetFeedback,
         now: Duration,
     ) {
-        let (signal, took) = (feedback.signal(), feedback.took);
-        if signal != Signal::Success && signal != Signal::TimedOut {
-            return;
-        }
-
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
             return;
         };
-        if took <= WAIT_MAX && origin.guest.is_none() && path.wait_limit.is_none() {
-            return;
-        }
 
         // The requests of a burst time out on new connections in an ordinary queue too.
-        let limit = path.wait_limit.as_ref();
-        let holds_burst = limit.is_some_and(|limit| limit.holds_burst(now));
-        if is_short_of_connections(origin, now) && !holds_burst {
-            path.wait_limit = None;
+        path.wait_limit.take_if(|limit| {
+            limit.is_outdated(now)
+                || (is_short_of_connections(origin, now) && !limit.holds_burst(now))
+        });
+
+        let (signal, took) = (feedback.signal(), feedback.took);
+        if signal == Signal::Success || signal == Signal::TimedOut {
+            let queued = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
+            let mut waiting = queued.max(path.controller.throttle.backlogs() as usize);
+            if bugs::on(Bug::KeyedBacklogTakenForGuest) {
+                waiting = queued;
+            }
+
+            let is_overdue =
+                lateness >= took.max(WAIT_MAX) && !bugs::on(Bug::KeyedBacklogTakenForGuest);
+            if waiting >= path.in_flight || is_overdue {
+                path.late_until = now + LATE_FOR_ROUNDS * took;
+            }
+        }
+
+        let is_late = now < path.late_until;
+        if signal == Signal::Success {
+            report_guest(key, path, origin, took, is_late, now);
+        }
+        if path.wait_limit.is_none() {
             return;
         }
-        path.wait_limit.take_if(|limit| now >= limit.ends_at());
 
-        // Only tasks that are a round trip late anyway can afford a cut that may prove useless.
-        let queued = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
-        let waiting = queued.max(path.controller.throttle.backlogs() as usize);
-        if waiting >= path.in_flight || lateness >= took.max(WAIT_MAX) {
-            path.late_until = now + LATE_FOR_ROUNDS * took;
-        }
-        let is_late = if bugs::on(Bug::KeyedBacklogTakenForGuest) {
-            queued >= path.in_flight
-        } else {
-            now < path.late_until
-        };
-
-        if signal == Signal::TimedOut {
-            watch_timeout(key, path, origin, took, is_late, now);
-        } else {
-            watch_success(key, path, origin, feedback, is_late, now);
-        }
-    }
-}
-
-fn watch_success(
-    key: &FlowKey,
-    path: &mut Scope,
-    origin: &mut Scope,
-    feedback: &TargetFeedback,
-    is_late: bool,
-    now: Duration,
-) {
-    let (id, took) = (key.path(), feedback.took);
-    let fastest = took.min(path.controller.fastest_success.unwrap_or(took));
-    let is_light = fastest < LIGHT_LATENCY;
-    let previous = path.controller.last_success.map_or(took, |last| last.took);
-
-    // A quick path may have workers of its own, so it replaces only its own report.
-    origin.guest.take_if(|guest| !guest.is_recent(now));
-    let is_news = took > WAIT_MAX || origin.guest.is_some_and(|guest| guest.path == id);
-    let is_guest = is_guest(key, path, origin, is_late);
-    if is_news && is_guest && !bugs::on(Bug::BacklogFillsReceiversQueue) {
-        origin.guest = Some(Guest {
-            path: id,
-            started: now.saturating_sub(took),
+        let guest = guest_for(key, path, origin, took).filter(|_| is_late);
+        let ending = Ending {
             took,
-            delay: took - fastest,
-            repeated_delay: took.min(previous).saturating_sub(fastest),
-        });
-    }
+            in_flight: path.in_flight as u32,
+            is_late,
+            is_blameless: guest.is_none() && is_blameless(path, origin),
+            has_rivals: self.gates.has_peers || is_beside_backlog(path, origin),
+            now,
+        };
+        let last_success = path.controller.last_success;
+        let is_overtaken = last_success.is_some_and(|success| success.has_overtaken(took, now));
 
-    // A light path is not cut for a slow one, whose jobs are what it waits for itself.
-    let may_be_cut = is_late && is_served_in_order(path, took, now);
-    let guest = origin
-        .guest
-        .filter(|guest| may_be_cut && guest.path != id)
-        .filter(|guest| !(is_light && guest.is_slow()) || bugs::on(Bug::QuickPathCutForSlowOne));
-    let has_backlog = is_late || path.controller.throttle.backlogs() > 0;
-    if guest.is_some() || (has_backlog && took > WAIT_MAX) {
-        path.wait_limit
-            .get_or_insert_with(|| Box::new(WaitLimit::new(fastest, now)));
-    }
-    if let Some(limit) = &mut path.wait_limit {
-        limit.on_success(took, feedback.timeout, path.in_flight as u32, guest, now);
+        if let Some(limit) = &mut path.wait_limit {
+            match signal {
+                Signal::Success => limit.on_success(ending, feedback.timeout, guest),
+                Signal::TimedOut => limit.on_timeout(ending, is_overtaken),
+                _ => limit.on_error(ending),
+            }
+        }
     }
 }
 
-fn watch_timeout(
+/// Returns whether a path is usually so quick that the queue which it meets must be another's.
+fn is_blameless(path: &Scope, origin: &Scope) -> bool {
+    let usual = path.usual_latency.upper_bound();
+    usual.is_some_and(|usual| usual < LIGHT_LATENCY)
+        && is_beside_backlog(path, origin)
+        && !bugs::on(Bug::QuickPathCutForSlowOne)
+}
+
+fn fastest_success(path: &Scope, took: Duration) -> Duration {
+    let fastest = path.controller.fastest_success;
+    fastest.map_or(took, |fastest| fastest.min(took))
+}
+
+/// Tells the origin about a success that may have waited behind a backlog, or else remembers it as a usual one.
+fn report_guest(
     key: &FlowKey,
     path: &mut Scope,
     origin: &mut Scope,
@@ -181,26 +168,37 @@ fn watch_timeout(
     is_late: bool,
     now: Duration,
 ) {
-    let started = now.saturating_sub(took);
-    let Some(last_success) = path.controller.last_success else {
-        return;
-    };
+    origin.guest.take_if(|guest| !guest.is_recent(now));
 
-    // The timeouts of a path that has no successes say nothing about the others.
-    if is_guest(key, path, origin, is_late) && last_success.ended + HEALTHY_FOR > started {
-        let until = now + LATE_FOR_ROUNDS * took;
-        origin.guest_timed_out_until = origin.guest_timed_out_until.max(until);
-    }
-
-    if !last_success.has_overtaken(took, now) {
-        if let Some(limit) = &mut path.wait_limit {
-            limit.on_timeout_in_order(took, now);
+    if !is_beside_backlog(path, origin) {
+        if origin.in_flight < path.in_flight + BUSY_FROM && !bugs::on(Bug::UsualLatencyUnknown) {
+            path.usual_latency.record(took);
         }
-    } else if is_late {
-        let fastest = path.controller.fastest_success.unwrap_or(took);
-        let has_guest_timed_out = now < origin.guest_timed_out_until;
-        path.wait_limit
-            .get_or_insert_with(|| Box::new(WaitLimit::new(fastest, now)))
-            .on_overtaken_timeout(took, path.in_flight as u32, has_guest_timed_out, now);
+        return;
     }
+
+    // A quick path may have workers of its own, so it replaces only its own report.
+    let is_news = took > WAIT_MAX || origin.guest.is_some_and(|guest| guest.path == key.path());
+    let is_on_time = !is_late && !key.kind.is_retry();
+    if is_news && is_on_time && !bugs::on(Bug::BacklogFillsReceiversQueue) {
+        origin.guest = Some(Guest {
+            path: key.path(),
+            started: now.saturating_sub(took),
+            took,
+            fastest: fastest_success(path, took),
+            usual: path.usual_latency.upper_bound(),
+        });
+    }
+}
+
+/// Returns the latest guest, if the path may be cut for it.
+fn guest_for(key: &FlowKey, path: &Scope, origin: &Scope, took: Duration) -> Option<Guest> {
+    let guest = origin.guest.filter(|guest| guest.path != key.path())?;
+
+    // A light path is not cut for a slow one, whose jobs are what it waits for itself.
+    let is_light = fastest_success(path, took) < LIGHT_LATENCY;
+    if is_light && guest.is_slow() && !bugs::on(Bug::QuickPathCutForSlowOne) {
+        return None;
+    }
+    Some(guest)
 }

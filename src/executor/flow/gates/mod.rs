@@ -23,7 +23,7 @@ use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::trials::Trials;
 use super::turns::{TurnRecord, Turns};
-use super::wait_limit::{Guest, WaitLimit};
+use super::wait_limit::{Guest, UsualLatency, WaitLimit};
 use super::{FlowKey, FlowLimits};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
@@ -83,8 +83,8 @@ pub(super) struct Scope {
     pub turn_record: TurnRecord,
     /// Only an origin has one.
     pub guest: Option<Guest>,
-    /// Until when the timeout of a guest counts against an origin's backlogs.
-    pub guest_timed_out_until: Duration,
+    /// Only a path's is used.
+    pub usual_latency: UsualLatency,
     /// Until when a path counts as being a round trip behind with its tasks.
     pub late_until: Duration,
     /// Only a path has one.
@@ -390,8 +390,8 @@ impl Gates {
         let mut is_new_member = false;
         for (depth, id) in key.scopes().iter().enumerate() {
             let scope = self.scope_mut(key, *id);
-            if let Some(limit) = &mut scope.wait_limit {
-                limit.on_start(scope.in_flight, now);
+            if *id == key.path() {
+                scope.watch_start(now);
             }
             scope.in_flight += 1;
             pass.tickets[depth] = scope.controller.on_start(standing, &limits.breaker, now);

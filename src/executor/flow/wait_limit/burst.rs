@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use super::Ending;
 use crate::bugs::{self, Bug};
 
 /// The share of the timeout that a new request may be expected to wait.
@@ -38,9 +39,14 @@ impl Burst {
         (now < self.limited_until && self.limit < self.size).then_some(self.limit)
     }
 
-    /// Records the success of one of `in_flight` deliveries.
-    pub fn on_success(&mut self, took: Duration, timeout: Duration, in_flight: u32, now: Duration) {
-        let started = now.saturating_sub(took);
+    pub fn on_success(&mut self, success: Ending, timeout: Duration) {
+        let Ending {
+            took,
+            in_flight,
+            now,
+            ..
+        } = success;
+        let started = success.started();
         let is_first = self.last_success <= started;
         self.last_success = now;
         self.limited_until = now;

@@ -2,117 +2,213 @@
 
 use std::time::Duration;
 
+use super::WAIT_TARGET;
+use super::sample::Sample;
 use crate::bugs::{self, Bug};
 
-/// With unequal backends, a limit grows by its size divided by this at a time.
-const UNEQUAL_GROWTH_DIVISOR: u32 = 5;
-/// If the latency rises by this factor despite the first cut, the queue was still filling.
-const FILLING_FACTOR: f64 = 1.25;
-/// The same for the queue of one backend. Jobs that only look like that vary less than this.
-const BACKEND_FILLING_FACTOR: f64 = 1.05;
+/// Cuts have helped if the latency falls by this share of what was expected. Other nodes may not have cut yet.
+const EFFECT_MIN: f64 = 0.35;
+/// They prove that there is a queue if it falls to this share of what it was.
+const PROVEN_LATENCY_SHARE: f64 = 0.6;
+/// They count as useless only once they have taken this share together, and this many samples have shown no effect.
+const TELLING_CUT: f64 = 0.4;
+const TELLING_SAMPLES: u32 = 2;
+/// Unless a queue has been proven, one sample is enough if its latency is clearly above this share of what it was.
+const UNCHANGED_LATENCY_SHARE: f64 = 0.9;
+/// The latency without a queue is believed up to this multiple of the mean of the results that have returned.
+const RETURNED_FACTOR_MAX: f64 = 1.2;
+/// Each step of growth is this multiple of the one before, up to the size divided by the divisor.
+const GROWTH_FACTOR: f64 = 1.5;
+const GROWTH_DIVISOR: u32 = 4;
+/// The first step is that large already if a round trip takes this long.
+const SLOW_ROUND_TRIP: Duration = Duration::from_secs(1);
 /// What looks like a queue may be slower jobs. This often, a limit therefore grows until the latency rises.
-const GROWTH_PERIOD: Duration = Duration::from_secs(30);
+const GROWTH_PERIOD: Duration = Duration::from_secs(20);
 
-/// A cut that has yet to show its effect.
+/// One or more cuts that have yet to show their effect.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Trial {
-    pub size_before: u32,
-    /// The highest latency that the next sample may have.
-    pub latency_max: Duration,
-    /// Whether the cut is meant for the queue of one backend.
-    pub is_for_slow_backend: bool,
-    pub is_for_timeouts: bool,
-    /// Until then, that backend may be working through requests that have timed out. Slow results do not count.
-    pub drained_at: Duration,
+struct Trial {
+    size_before: u32,
+    latency_before: Duration,
+    /// The number of samples since the latest cut.
+    samples: u32,
+    /// Whether that one has left the smallest size.
+    is_exhausted: bool,
+}
+
+/// How the waits of the guests restrict growth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Restraint {
+    None,
+    /// The queue of one backend shows only after a while, so large steps would overshoot.
+    SmallSteps,
+    Hold,
+}
+
+/// What a sample says about the cuts on trial.
+pub(super) enum Outcome {
+    /// There are none, they have helped, or they are too small to tell.
+    Accepted,
+    Proven,
+    /// The size must stay as it is for another sample.
+    Unclear,
+    /// The latency is about this with or without them.
+    Useless {
+        latency: Duration,
+        size_before: u32,
+    },
 }
 
 #[derive(Debug)]
 pub(super) struct Limit {
     pub size: u32,
-    /// The concurrency before the first cut. The limit ends when it has grown back to that and is not reached.
+    /// The concurrency before the first cut. The limit ends when it has grown past that and is not reached.
     pub initial_size: u32,
-    /// The latency of the sample before that cut.
-    pub initial_latency: Duration,
-    /// Whether the latency has fallen to half of that, or the timeouts of a burst have shown a queue.
-    pub is_proven: bool,
+    /// What the mean latency would be without a queue. It is unknown until a guest or a sample has shown it.
+    pub own_latency: Option<Duration>,
     /// Whether it has taken over from the limit for a burst.
     pub is_for_burst: bool,
-    /// Whether a backend has been suspected while it lasted. A limit that works hides the signs of that.
-    pub has_unequal_backends: bool,
-    pub trial: Option<Trial>,
-    /// The latest step of growth, which doubles while there is no queue, up to half of the size.
-    pub step: u32,
-    /// The lowest latency since the last periodic growth began, or zero if a cut has helped since.
-    pub latency_before_growth: Duration,
-    pub next_growth: Duration,
+    pub last_cut: Duration,
+    trial: Option<Trial>,
+    /// The latest step of growth, or zero if the latest sample has led to none.
+    step: f64,
+    next_growth: Duration,
 }
 
 impl Limit {
-    pub fn new(size: u32, latency: Duration, now: Duration) -> Limit {
+    pub fn new(size: u32, now: Duration) -> Limit {
         Limit {
             size,
             initial_size: size,
-            initial_latency: latency,
-            is_proven: false,
+            own_latency: None,
             is_for_burst: false,
-            has_unequal_backends: false,
+            last_cut: now,
             trial: None,
-            step: 0,
-            latency_before_growth: Duration::ZERO,
+            step: 0.0,
             next_growth: now + GROWTH_PERIOD,
         }
     }
 
-    /// Records the latency of a sample, and ends the trial of the latest cut. Returns that trial if it has failed.
-    pub fn end_trial(&mut self, latency: Duration) -> Option<Trial> {
-        self.latency_before_growth = self.latency_before_growth.min(latency);
-        self.is_proven |= latency < self.initial_latency / 2;
-
-        let trial = self.trial.take()?;
-        if latency <= trial.latency_max || bugs::on(Bug::UselessWaitLimitKept) {
-            self.latency_before_growth = Duration::ZERO;
-            return None;
-        }
-
-        let factor = if trial.is_for_slow_backend && !bugs::on(Bug::FillingBackendEndsWaitLimit) {
-            BACKEND_FILLING_FACTOR
-        } else {
-            FILLING_FACTOR
-        };
-        if !self.is_proven && latency > self.initial_latency.mul_f64(factor) {
-            self.initial_latency = latency;
-            return None;
-        }
-        Some(trial)
+    /// Puts the next cut on trial, together with any that have not been judged yet.
+    pub fn start_trial(&mut self, size: u32, latency: Duration, is_exhausted: bool) {
+        let trial = self.trial.get_or_insert(Trial {
+            size_before: size,
+            latency_before: latency,
+            samples: 0,
+            is_exhausted,
+        });
+        trial.samples = 0;
+        trial.is_exhausted = is_exhausted;
     }
 
-    /// Takes a step of growth and returns the new size, unless the latency of a sample shows a queue.
-    /// `own_latency` is what that latency would be without one, give or take `noise`.
-    pub fn step_up(
+    pub fn cut_to(&mut self, size: u32, now: Duration) {
+        self.last_cut = now;
+        self.size = size;
+        self.step = 0.0;
+    }
+
+    pub fn judge(&mut self, sample: Sample, is_queue_proven: bool) -> Outcome {
+        let Some(trial) = &mut self.trial else {
+            return Outcome::Accepted;
+        };
+        trial.samples += 1;
+        let trial = *trial;
+
+        let removed = trial.size_before.saturating_sub(self.size);
+        let share = f64::from(removed) / f64::from(trial.size_before);
+        let latency_max = trial.latency_before.mul_f64(1.0 - share * EFFECT_MIN);
+        if sample.upper_bound(0.5) < latency_max || bugs::on(Bug::UselessWaitLimitKept) {
+            self.trial = None;
+            if sample.upper_bound(1.0) < trial.latency_before.mul_f64(PROVEN_LATENCY_SHARE) {
+                return Outcome::Proven;
+            }
+            return Outcome::Accepted;
+        }
+
+        if share < TELLING_CUT && !trial.is_exhausted {
+            return Outcome::Accepted;
+        }
+
+        let lowest = sample.mean.saturating_sub(sample.error);
+        let is_unchanged = lowest >= trial.latency_before.mul_f64(UNCHANGED_LATENCY_SHARE);
+        if trial.samples < TELLING_SAMPLES && (is_queue_proven || !is_unchanged) {
+            return Outcome::Unclear;
+        }
+
+        let latency = sample.mean.max(trial.latency_before);
+        self.trial = None;
+        self.own_latency = Some(latency);
+        Outcome::Useless {
+            latency,
+            size_before: trial.size_before,
+        }
+    }
+
+    pub fn lower_own_latency(&mut self, latency: Duration) {
+        self.own_latency = Some(self.own_latency.map_or(latency, |own| own.min(latency)));
+    }
+
+    /// Learns from a sample that has led to no cut, beside guests that have waited for `guest_wait`.
+    pub fn update_own_latency(
         &mut self,
-        latency: Duration,
-        own_latency: Duration,
-        noise: Duration,
-        is_unequal: bool,
-        now: Duration,
-    ) -> Option<u32> {
-        if now >= self.next_growth && !bugs::on(Bug::SlowerJobsKeepWaitLimit) {
-            self.latency_before_growth = latency;
-            self.next_growth = now + GROWTH_PERIOD;
-        }
+        sample: Sample,
+        guest_wait: Duration,
+        is_queue_empty: bool,
+    ) {
+        let highest = sample.upper_bound(1.5);
+        let first_estimate = highest.min(credible_latency(sample) + sample.error);
+        self.own_latency = Some(match self.own_latency {
+            Some(latency) => latency.min(highest),
+            None => first_estimate.saturating_sub(guest_wait),
+        });
 
-        let has_risen = latency >= own_latency.max(self.latency_before_growth) + noise;
-        if has_risen || bugs::on(Bug::WaitLimitIgnoresIdleWorkers) {
-            self.step = 0;
-            return None;
+        if is_queue_empty && !bugs::on(Bug::QuickGuestsIgnored) {
+            self.raise_own_latency(sample);
         }
-
-        // The queue of one backend shows only once it is long, so a large step would overshoot.
-        self.step = if is_unequal && !bugs::on(Bug::WaitLimitOutgrowsSlowBackend) {
-            (self.size / UNEQUAL_GROWTH_DIVISOR).max(1)
-        } else {
-            (2 * self.step).min(self.size / 2).max(1)
-        };
-        Some(self.size + self.step)
     }
+
+    fn raise_own_latency(&mut self, sample: Sample) {
+        let latency = sample.mean.min(credible_latency(sample));
+        self.own_latency = self.own_latency.max(Some(latency));
+    }
+
+    /// Takes a step of growth and returns true, unless the sample or the guests show a queue.
+    pub fn grow(&mut self, sample: Sample, mut restraint: Restraint, now: Duration) -> bool {
+        if now >= self.next_growth && !bugs::on(Bug::SlowerJobsKeepWaitLimit) {
+            self.next_growth = now + GROWTH_PERIOD;
+            self.raise_own_latency(sample);
+            if restraint == Restraint::Hold {
+                restraint = Restraint::SmallSteps;
+            }
+        }
+        if bugs::on(Bug::WaitLimitOutgrowsSlowBackend) {
+            restraint = Restraint::None;
+        }
+
+        let noise = WAIT_TARGET / 2 + sample.mean / 10 + sample.error;
+        let has_risen = sample.mean >= self.own_latency.unwrap_or_default() + noise;
+        if has_risen || restraint == Restraint::Hold || bugs::on(Bug::WaitLimitIgnoresIdleWorkers) {
+            self.step = 0.0;
+            return false;
+        }
+
+        // Each step takes a sample, so slow jobs cannot afford to begin with small ones.
+        let step_max = match restraint {
+            Restraint::None => f64::from(self.size / GROWTH_DIVISOR).max(1.0),
+            _ => 1.0,
+        };
+        let first_step = step_max * sample.mean.div_duration_f64(SLOW_ROUND_TRIP);
+        self.step = first_step
+            .max(GROWTH_FACTOR * self.step)
+            .clamp(1.0, step_max);
+
+        self.size += self.step.round() as u32;
+        self.trial.take_if(|trial| self.size >= trial.size_before);
+        true
+    }
+}
+
+/// Deliveries that have not returned may be in a queue, like guests that have not returned yet either.
+fn credible_latency(sample: Sample) -> Duration {
+    sample.mean_of_returned.mul_f64(RETURNED_FACTOR_MAX)
 }

@@ -1,48 +1,48 @@
-//! Keeps a backlog from making other paths wait inside their receiver.
+//! Keeps a backlog from making other paths wait inside their receiver, and from timing out there itself.
 //!
 //! A server with a few workers and a long queue rejects nothing. It queues whatever a backlog has in flight, and
 //! every other request waits behind that. The backlog loses nothing by waiting on this node instead, as long as
 //! it keeps the workers busy.
 //!
-//! A queue delays even the quickest requests, so the backlog is judged by the fastest of a few successes. The
-//! receiver may just have become slower, so a cut is undone unless that latency falls with it. If only one of
-//! its backends has a queue (`slow_backend.rs`), the backlog is judged by its slow successes instead.
+//! Jobs that are merely slow or varied must not be taken for a queue, so nothing is cut without a sign that the
+//! latency depends on the load (`onset.rs`, `rise.rs`, `guests.rs`). From then on, the backlog is judged by its mean latency, which is
+//! proportional to its concurrency once the workers are busy, however a load balancer divides the requests among
+//! them. A cut that does not lower that latency is undone (`cuts.rs`, `limit.rs`).
 
 mod burst;
+mod cuts;
 mod guests;
 mod limit;
+mod onset;
 mod pause;
+mod rise;
 mod sample;
-mod slow_backend;
-mod timeouts;
 
-pub(super) use guests::Guest;
+pub(super) use guests::{Guest, UsualLatency};
 
 use std::time::Duration;
 
 use self::burst::Burst;
 use self::guests::Guests;
-use self::limit::{Limit, Trial};
+use self::limit::Limit;
+use self::onset::Onset;
 use self::pause::Pause;
-use self::sample::Sample;
-use self::slow_backend::SlowBackend;
+use self::rise::Rise;
+use self::sample::Sampler;
 use crate::bugs::{self, Bug};
 
+/// A path is watched once a delivery starts beside this many others.
+pub(super) const WATCHED_FROM: usize = 4;
 /// The wait that a cut aims for. It leaves a short queue, so that no worker is idle.
 const WAIT_TARGET: Duration = Duration::from_millis(250);
-/// A longer wait leads to a cut.
+/// A longer wait of another path leads to a cut.
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
-/// With unequal backends, a cut aims for this wait instead. The weak one would otherwise often be idle.
-const UNEQUAL_WAIT_TARGET: Duration = Duration::from_millis(500);
-/// A cut must take at least this share, or its effect could not be told from chance.
-const CUT_MIN: f64 = 0.2;
-/// It takes at most this share, because the length of the jobs may have been taken for a wait.
-const CUT_MAX: f64 = 0.86;
-/// A cut has helped if the latency falls by this share of what was expected. Other nodes may not have cut yet.
-const EFFECT_MIN: f64 = 0.25;
 /// Without a success for this many round trips, and at least this long, the deliveries in flight are stuck.
 const STUCK_AFTER_ROUNDS: u32 = 2;
 const STUCK_AFTER_MIN: Duration = Duration::from_secs(1);
+/// They no longer count if a success overtakes them, unless a result has shown this long a wait within that time.
+const LONG_WAIT: Duration = Duration::from_millis(1_500);
+const LONG_WAIT_COUNTS_FOR: Duration = Duration::from_secs(15);
 /// Keys with nothing in flight may pass the limit this many times in each round trip, and at least this often.
 const PASSES_PER_ROUND: u32 = 2;
 const PASS_INTERVAL_MAX: Duration = Duration::from_millis(300);
@@ -50,41 +50,91 @@ const PASS_INTERVAL_MAX: Duration = Duration::from_millis(300);
 const END_AFTER: Duration = Duration::from_secs(30);
 const END_AFTER_ROUNDS: u32 = 4;
 
-/// Decides how many deliveries one path may have in flight. Times are on the monotonic clock.
+/// The end of one of a path's deliveries. Times are on the monotonic clock.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ending {
+    pub took: Duration,
+    /// How many of the path's deliveries were in flight, including this one.
+    pub in_flight: u32,
+    /// Whether the path is a round trip behind with its tasks.
+    pub is_late: bool,
+    /// Whether any queue that it meets is another path's.
+    pub is_blameless: bool,
+    /// Whether other nodes or the backlogs of other paths send to the receiver too.
+    pub has_rivals: bool,
+    pub now: Duration,
+}
+
+impl Ending {
+    fn started(self) -> Duration {
+        self.now.saturating_sub(self.took)
+    }
+}
+
+/// What is known about a queue in the receiver.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Queue {
+    #[default]
+    Unseen,
+    /// The latency has risen, as it also does when the jobs become slower.
+    Suspected,
+    /// The latency has followed the concurrency.
+    Proven,
+}
+
+/// Decides how many deliveries one path may have in flight.
 #[derive(Debug, Default)]
 pub(super) struct WaitLimit {
+    queue: Queue,
+    onset: Onset,
+    rise: Rise,
     limit: Option<Limit>,
     burst: Burst,
-    backend: SlowBackend,
     guests: Guests,
     pause: Pause,
-    /// The same for cuts that timeouts cause.
-    timeout_pause: Pause,
-    /// The mean latency of the latest sample.
+    sampler: Sampler,
+    /// The fastest and the slowest success.
+    lowest_latency: Duration,
+    highest_latency: Duration,
+    /// What the slowest was when a queue was last suspected.
+    highest_when_suspected: Option<Duration>,
+    /// The mean latency at times when no guest had to wait, or zero.
+    unhindered_latency: Duration,
+    /// The mean latency of the results in the latest sample, or the one that has led to a cut since.
     round_trip: Duration,
-    /// Only the deliveries that have started since the last change took effect are sampled.
-    sample: Sample,
-    changed_at: Duration,
-    /// When timeouts last caused a cut.
-    timeout_cut_at: Option<Duration>,
+    /// The longest timeout of the deliveries that have succeeded.
+    timeout: Duration,
+    created_at: Duration,
+    long_wait_until: Duration,
     last_success: Duration,
     /// When a delivery last started although the limit was reached.
     last_pass: Duration,
 }
 
 impl WaitLimit {
-    pub fn new(lowest_latency: Duration, now: Duration) -> WaitLimit {
+    /// Starts to watch a path that has `in_flight` deliveries, and had its last success at the given time.
+    pub fn new(in_flight: u32, last_success: Duration, now: Duration) -> WaitLimit {
         WaitLimit {
-            guests: Guests::new(lowest_latency),
+            onset: Onset::new(in_flight, last_success),
+            sampler: Sampler::new(now),
+            lowest_latency: Duration::MAX,
+            created_at: now,
             last_success: now,
             ..WaitLimit::default()
         }
     }
 
     /// Returns when everything is forgotten, unless another delivery succeeds. Whole seconds need fewer timers.
-    pub fn ends_at(&self) -> Duration {
+    fn ends_at(&self) -> Duration {
         let end = self.last_success + END_AFTER.max(END_AFTER_ROUNDS * self.round_trip);
         Duration::from_secs(end.as_secs())
+    }
+
+    /// Returns whether what it knows is of no more use. A path that is quick starts afresh now and then, so that
+    /// it is compared with its recent past.
+    pub fn is_outdated(&self, now: Duration) -> bool {
+        let is_quick = self.limit.is_none() && self.round_trip <= WAIT_MAX;
+        now >= self.ends_at() || (is_quick && now >= self.created_at + END_AFTER)
     }
 
     pub fn size(&self, now: Duration) -> Option<u32> {
@@ -121,13 +171,6 @@ impl WaitLimit {
         self.last_pass + PASS_INTERVAL_MAX.min(self.round_trip / PASSES_PER_ROUND)
     }
 
-    /// Records the start of a delivery that meets this many others.
-    pub fn on_start(&mut self, others: usize, now: Duration) {
-        if self.size(now).is_some_and(|size| others >= size as usize) {
-            self.last_pass = now;
-        }
-    }
-
     fn stuck_after(&self) -> Duration {
         if bugs::on(Bug::StuckRequestsFillWaitLimit) {
             return END_AFTER;
@@ -140,223 +183,115 @@ impl WaitLimit {
         (silence.as_nanos() / self.stuck_after().as_nanos()) as u32
     }
 
-    /// Records the success of one of `in_flight` deliveries. `guest` is the latest one, if the path may be cut
-    /// for it.
-    pub fn on_success(
-        &mut self,
-        took: Duration,
-        timeout: Duration,
-        in_flight: u32,
-        guest: Option<Guest>,
-        now: Duration,
-    ) {
-        self.make_room_for_stuck_deliveries(took, in_flight, now);
+    /// Records the start of a delivery that meets this many others.
+    pub fn on_start(&mut self, others: usize, now: Duration) {
+        if self.size(now).is_some_and(|size| others >= size as usize) {
+            self.last_pass = now;
+        }
+
+        self.onset.on_start(now);
+        self.rise.on_start(now);
+        self.guests.on_start(now);
+        self.sampler.on_start(now);
+    }
+
+    /// Records a success. `guest` is the latest one that the path may be cut for.
+    pub fn on_success(&mut self, ending: Ending, timeout: Duration, guest: Option<Guest>) {
+        self.make_room_for_stuck_deliveries(ending);
         if self.round_trip.is_zero() {
-            self.round_trip = took;
+            self.round_trip = ending.took;
         }
-        self.last_success = now;
-        self.guests.lowest_latency = self.guests.lowest_latency.min(took);
-        self.burst.on_success(took, timeout, in_flight, now);
-        self.backend.on_success(took, timeout, now);
+        self.last_success = ending.now;
+        self.timeout = self.timeout.max(timeout);
+        self.lowest_latency = self.lowest_latency.min(ending.took);
+        self.highest_latency = self.highest_latency.max(ending.took);
 
-        self.add_to_sample(took, in_flight, guest, now);
+        // The replacements of quicker successes would start early enough to be taken for part of a burst.
+        if self.highest_latency > WAIT_MAX {
+            self.burst.on_success(ending, timeout);
+        }
+        self.guests.record(guest);
+        self.look_for_queue(ending);
+
+        self.record(ending, false);
+        self.cut_early(ending);
     }
 
-    /// Raises the limit if a success shows that the deliveries in flight have not been in a queue.
-    fn make_room_for_stuck_deliveries(&mut self, took: Duration, in_flight: u32, now: Duration) {
-        let Some((limit, size)) = self.limit.as_ref().zip(self.cut_size(now)) else {
+    /// Records a timeout. If nothing has overtaken it, it confirms a limit for a burst, which then stays.
+    pub fn on_timeout(&mut self, ending: Ending, is_overtaken: bool) {
+        self.record(ending, true);
+
+        let Some(size) = self.burst.limit(ending.now) else {
             return;
         };
-        if in_flight <= limit.size {
-            return;
-        }
-
-        let has_overtaken_all = now >= self.changed_at + took
-            && took < self.guests.lowest_latency + WAIT_TARGET / 2
-            && !self.are_backends_unequal(now);
-        if has_overtaken_all && !bugs::on(Bug::StuckRequestsFillWaitLimit) {
-            self.resize(limit.size + in_flight, now);
-        } else if size > limit.size {
-            self.resize(size.min(in_flight), now);
-        }
-    }
-
-    fn are_backends_unequal(&self, now: Duration) -> bool {
-        let limit = self.limit.as_ref();
-        self.backend.is_suspected(now) || limit.is_some_and(|limit| limit.has_unequal_backends)
-    }
-
-    fn slow_backend_trial(&self) -> Option<Trial> {
-        let trial = self.limit.as_ref()?.trial;
-        trial.filter(|trial| trial.is_for_slow_backend)
-    }
-
-    /// Adds a result to the sample, and adjusts the limit if that completes it.
-    fn add_to_sample(
-        &mut self,
-        took: Duration,
-        in_flight: u32,
-        guest: Option<Guest>,
-        now: Duration,
-    ) {
-        let started = now.saturating_sub(took);
-        if started < self.changed_at {
+        if is_overtaken || bugs::on(Bug::BurstRepeatedAfterTimeouts) {
             return;
         }
 
-        let trial = self.slow_backend_trial();
-        if trial.is_some_and(|trial| started < trial.drained_at && took > trial.latency_max) {
-            self.backend.suspect_of_timeouts(took, now);
-            self.sample = Sample::default();
-            return;
-        }
-        if let Some(limit) = &mut self.limit {
-            limit.has_unequal_backends |= self.backend.is_suspected(now);
-        }
-        let is_unequal = trial.is_some() || self.are_backends_unequal(now);
-
-        self.guests.offer(guest, started, is_unequal);
-        self.sample.add(took, now);
-        let Some(sample) = self.sample.take_if_complete(in_flight, is_unequal, now) else {
-            return;
-        };
-
-        let has_slow_backend = trial.is_some() || self.backend.has_queue(now);
-        let latency = if has_slow_backend {
-            self.round_trip = sample.weighted_mean();
-            self.round_trip
-        } else {
-            self.round_trip = sample.mean();
-            sample.fastest
-        };
-        if !self.has_cut_helped(latency, now) {
-            return;
-        }
-
-        let is_proven = self.limit.as_ref().is_some_and(|limit| limit.is_proven);
-        let wait = self.guests.measure_wait(latency, is_proven, is_unequal);
-        let size = in_flight.min(self.cut_size(now).unwrap_or(u32::MAX));
-        let removed = wait.map_or(0, |wait| self.excess(size, wait, has_slow_backend));
-        if removed == 0 || !self.pause.allows_cut(latency, now) {
-            self.grow(latency, in_flight, is_unequal, now);
-            return;
-        }
-
-        let expected_fall = self.round_trip * removed / size;
-        let trial = Trial {
-            size_before: size,
-            latency_max: latency.saturating_sub(expected_fall.mul_f64(EFFECT_MIN)),
-            is_for_slow_backend: has_slow_backend,
-            is_for_timeouts: false,
-            drained_at: now,
-        };
-        self.start_trial(trial, latency, now);
-
-        // The keys that pass the limit while the queue drains would hide the effect.
-        self.resize(size - removed, now + expected_fall);
+        let mut limit = Limit::new(self.burst.size, ending.now);
+        limit.size = size.min(self.cut_size(ending.now).unwrap_or(size)).max(1);
+        limit.is_for_burst = true;
+        self.limit = Some(limit);
+        self.queue = Queue::Proven;
+        self.round_trip = ending.took;
+        self.on_cut();
     }
 
-    /// Judges the latest cut if it is on trial. Undoes it and returns false if the latency has not fallen.
-    fn has_cut_helped(&mut self, latency: Duration, now: Duration) -> bool {
-        let Some(limit) = &mut self.limit else {
-            return true;
-        };
-        let Some(trial) = limit.end_trial(latency) else {
-            return true;
-        };
-
-        if trial.is_for_timeouts {
-            self.backend.clear_of_timeouts();
-            self.timeout_pause
-                .after_useless_limit(latency, self.round_trip, now);
-        } else if !trial.is_for_slow_backend && !bugs::on(Bug::QuickReplyLeavesWorkersIdle) {
-            // The path's jobs may be slower than those that it had earlier.
-            self.guests.lowest_latency = latency;
-        }
-
-        // Among several backlogs, the cut of a small one has little effect although there is a queue.
-        if limit.is_proven && !bugs::on(Bug::SmallCutEndsWaitLimit) {
-            self.resize(trial.size_before, now);
-            self.pause.after_useless_cut(latency, self.round_trip, now);
-            return false;
-        }
-
-        self.limit = None;
-        self.start_sample(now);
-        self.pause
-            .after_useless_limit(latency, self.round_trip, now);
-        false
+    /// Records a failure that says nothing about the latency of the jobs.
+    pub fn on_error(&mut self, ending: Ending) {
+        self.sampler.count(ending);
     }
 
-    /// Returns how many of `size` deliveries to cut. At the same throughput, their number is proportional to
-    /// the latency (Little's law).
-    fn excess(&self, size: u32, wait: Duration, has_slow_backend: bool) -> u32 {
-        if wait <= WAIT_MAX {
-            return 0;
+    /// Records the latency of a success or a timeout.
+    fn record(&mut self, ending: Ending, has_timed_out: bool) {
+        if ending.took.saturating_sub(self.lowest_latency) > LONG_WAIT {
+            self.long_wait_until = ending.now + LONG_WAIT_COUNTS_FOR;
         }
 
-        let target = if has_slow_backend {
-            UNEQUAL_WAIT_TARGET
-        } else {
-            WAIT_TARGET
-        };
-        let share = (wait - target).div_duration_f64(self.round_trip);
-        if share < CUT_MIN {
-            return 0;
+        if let Some(sample) = self.sampler.record(ending, has_timed_out) {
+            self.adjust(sample, ending);
         }
-
-        let is_proven = self.limit.as_ref().is_some_and(|limit| limit.is_proven);
-        if !has_slow_backend || is_proven || bugs::on(Bug::SlowBackendCutTooSmall) {
-            return (share.min(CUT_MAX) * f64::from(size)) as u32;
-        }
-
-        // Requests keep moving from the other backends to the queue of the slow one, which would hide the
-        // effect of a smaller cut. A larger one would make the sample take too long.
-        let initial_size = self.limit.as_ref().map_or(size, |limit| limit.initial_size);
-        let size_min = initial_size - (CUT_MAX * f64::from(initial_size)) as u32;
-        let removed = size.saturating_sub(size_min);
-        if f64::from(removed) < CUT_MIN * f64::from(size) {
-            return 0;
-        }
-        removed
     }
 
-    fn start_trial(&mut self, trial: Trial, latency: Duration, now: Duration) {
-        let limit = self
-            .limit
-            .get_or_insert(Limit::new(trial.size_before, latency, now));
-        limit.trial = Some(trial);
-        limit.step = 0;
-    }
-
-    fn grow(&mut self, latency: Duration, in_flight: u32, is_unequal: bool, now: Duration) {
-        // A path may have had only a share of the slots when it was cut, and could take all of them by now.
-        self.limit
-            .take_if(|limit| limit.size > in_flight && limit.size >= limit.initial_size);
+    /// Raises the limit if a success has overtaken deliveries that exceed it, and they cannot be in a queue.
+    fn make_room_for_stuck_deliveries(&mut self, success: Ending) {
         let Some(limit) = &mut self.limit else {
             return;
         };
 
-        // The fastest of a few long jobs varies even without a queue.
-        let noise = WAIT_TARGET / 2 + self.round_trip / 10;
-        let own_latency = self.guests.own_latency(now);
-        if let Some(size) = limit.step_up(latency, own_latency, noise, is_unequal, now) {
-            self.resize(size, now);
+        // The queue of one backend is overtaken too, but some of its requests return.
+        let was_queue_short = success.now >= self.long_wait_until;
+        let has_overtaken = success.started() > limit.last_cut
+            && success.took.saturating_sub(self.lowest_latency) < WAIT_TARGET / 2;
+        if success.in_flight > limit.size
+            && was_queue_short
+            && has_overtaken
+            && !bugs::on(Bug::StuckRequestsFillWaitLimit)
+        {
+            limit.size += success.in_flight;
         }
     }
 
-    /// Sets the size, which takes full effect at the given time.
-    fn resize(&mut self, size: u32, effective_at: Duration) {
-        if let Some(limit) = &mut self.limit {
-            limit.size = size;
+    fn look_for_queue(&mut self, ending: Ending) {
+        if self.onset.shows_queue(ending) && !bugs::on(Bug::BurstShowsNoQueue) {
+            self.queue = Queue::Proven;
         }
-        self.start_sample(effective_at);
+
+        let has_risen = self.rise.shows_queue(ending) && !bugs::on(Bug::RisingLatencyIgnored);
+        let are_guests_slow = self.guests.show_queue() && !bugs::on(Bug::SlowGuestsShowNoQueue);
+        let has_sign = has_risen || are_guests_slow || bugs::on(Bug::VariedJobsTakenForQueue);
+        if has_sign && self.queue == Queue::Unseen && self.is_served_in_order(ending) {
+            self.queue = Queue::Suspected;
+            self.highest_when_suspected = Some(self.highest_latency);
+        }
     }
 
-    fn start_sample(&mut self, changed_at: Duration) {
-        self.changed_at = changed_at;
-        self.sample = Sample::default();
-        self.guests.on_change();
+    /// Returns whether a success has taken about as long as the deliveries in flight do. Otherwise it has overtaken
+    /// them, and they may hang or be waiting for a connection. The first deliveries have had none to overtake.
+    fn is_served_in_order(&self, success: Ending) -> bool {
+        let is_later_delivery = success.started() > self.created_at + WAIT_MAX;
+        let is_typical = 2 * success.took >= self.sampler.latency_at_recent_pace();
+        (is_later_delivery && is_typical) || bugs::on(Bug::StuckRequestsTakenForQueue)
     }
 }
 

@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use crate::bugs::{self, Bug};
 
-/// A useless limit is followed by a pause of this many round trips. Each further one multiplies that by the
-/// factor, up to the maximum.
-const ROUNDS: u32 = 32;
-const FACTOR: u32 = 4;
-const ROUNDS_MAX: u32 = 512;
-/// The pause after a useless cut of a limit that has proven useful.
+/// A first pause lasts for this many round trips, or for fewer if the cut may have been too small to tell.
+const LONG_ROUNDS: u32 = 32;
 const SHORT_ROUNDS: u32 = 4;
+/// Each further pause is twice as long, up to this many round trips.
+const ROUNDS_MAX: u32 = 512;
 /// A pause does not apply while the latency is this multiple of what it was under the useless cut.
 const LATENCY_FACTOR: f64 = 1.4;
 
@@ -18,38 +16,38 @@ const LATENCY_FACTOR: f64 = 1.4;
 pub(super) struct Pause {
     rounds: u32,
     until: Duration,
-    /// The highest latency under the useless cuts that have caused it.
+    /// The latency under the useless cut.
     latency: Duration,
 }
 
 impl Pause {
-    pub fn after_useless_limit(&mut self, latency: Duration, round_trip: Duration, now: Duration) {
-        self.rounds = (FACTOR * self.rounds).clamp(ROUNDS, ROUNDS_MAX);
-        if !bugs::on(Bug::UselessWaitLimitRepeated) {
-            self.start(latency, self.rounds * round_trip, now);
+    pub fn start_long(&mut self, latency: Duration, now: Duration) {
+        self.start(LONG_ROUNDS, latency, now);
+    }
+
+    pub fn start_short(&mut self, latency: Duration, now: Duration) {
+        self.start(SHORT_ROUNDS, latency, now);
+    }
+
+    fn start(&mut self, rounds_min: u32, latency: Duration, now: Duration) {
+        if bugs::on(Bug::UselessWaitLimitRepeated) {
+            return;
         }
+
+        self.rounds = (2 * self.rounds).clamp(rounds_min, ROUNDS_MAX);
+        self.until = now + self.rounds * latency;
+        self.latency = latency;
     }
 
-    pub fn after_useless_cut(&mut self, latency: Duration, round_trip: Duration, now: Duration) {
-        self.start(latency, SHORT_ROUNDS * round_trip, now);
-    }
-
-    fn start(&mut self, latency: Duration, length: Duration, now: Duration) {
-        if self.is_over(now) {
-            self.latency = Duration::ZERO;
-        }
-        self.latency = self.latency.max(latency);
-        self.until = now + length;
-    }
-
-    pub fn is_over(&self, now: Duration) -> bool {
-        now >= self.until
+    /// Makes the next pause a first one again, because a cut has helped.
+    pub fn forgive(&mut self) {
+        self.rounds = 0;
     }
 
     /// A cut also seems useless if the queue is growing for another reason, such as a loss of workers. The
     /// latency then rises once the cut has been undone.
     pub fn allows_cut(&self, latency: Duration, now: Duration) -> bool {
         let has_risen = latency > self.latency.mul_f64(LATENCY_FACTOR);
-        self.is_over(now) || (has_risen && !bugs::on(Bug::MisjudgedCutNotRepeated))
+        now >= self.until || (has_risen && !bugs::on(Bug::MisjudgedCutNotRepeated))
     }
 }

@@ -1,69 +1,189 @@
-//! The latencies of a few deliveries, from which a limit is judged.
+//! Measures the mean latency of a path's deliveries.
+//!
+//! Quick deliveries return first, so the latest results may say nothing about those that are in flight. The
+//! number in flight divided by the rate at which they end is the mean latency too (Little's law), and includes
+//! them. A sample takes the higher of the two.
 
 use std::time::Duration;
 
-/// The number of results in a sample.
-pub(super) const SIZE: u32 = 8;
-/// The same with unequal backends, and the number after which a sample that lacks the slow ones is discarded.
-const UNEQUAL_SIZE: u32 = 16;
-const UNEQUAL_SIZE_MAX: u32 = 64;
+use super::Ending;
+use crate::bugs::{self, Bug};
 
-#[derive(Clone, Copy, Debug, Default)]
+/// A sample has at least this many results. It grows up to the maximum while its error is large.
+const SIZE_MIN: u32 = 12;
+const SIZE_MAX: u32 = 32;
+/// Its standard error counts as large above this share of its mean, plus this time.
+const ERROR_SHARE: f64 = 0.15;
+const ERROR_MARGIN: Duration = Duration::from_millis(30);
+/// It spans a round trip, and at least this time.
+const LENGTH_MIN: Duration = Duration::from_secs(1);
+/// The mean according to the pace is the less exact one, so it counts with this factor.
+const PACE_FACTOR: f64 = 0.9;
+/// The weight of a sample in the usual variance, and of a result in the recent pace.
+const SAMPLE_WEIGHT: f64 = 0.15;
+const RESULT_WEIGHT: f64 = 0.06;
+
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
-    count: u32,
+    pub mean: Duration,
+    /// The same without regard to the deliveries that are still in flight.
+    pub mean_of_returned: Duration,
+    /// The standard error of the mean.
+    pub error: Duration,
     pub fastest: Duration,
-    total: Duration,
-    /// The sum of the squares of the latencies, in seconds.
-    squares: f64,
-    first_end: Duration,
+    pub timeouts: u32,
 }
 
 impl Sample {
-    pub fn add(&mut self, took: Duration, now: Duration) {
-        if self.count == 0 {
+    /// Returns the mean plus this many standard errors.
+    pub fn upper_bound(self, errors: f64) -> Duration {
+        self.mean + self.error.mul_f64(errors)
+    }
+}
+
+/// The seconds that deliveries have spent in flight, and how many of them have ended meanwhile.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pace {
+    seconds: f64,
+    ends: f64,
+}
+
+impl Pace {
+    /// Adds an end, after multiplying what it has by `decay`.
+    fn add(&mut self, seconds: f64, decay: f64) {
+        self.seconds = self.seconds * decay + seconds;
+        self.ends = self.ends * decay + 1.0;
+    }
+
+    fn latency(self) -> f64 {
+        self.seconds / self.ends.max(1.0)
+    }
+}
+
+/// A sample that is not complete yet. Latencies are in seconds.
+#[derive(Clone, Copy, Debug, Default)]
+struct Tally {
+    count: u32,
+    timeouts: u32,
+    fastest: Duration,
+    sum: f64,
+    squares: f64,
+    /// It is measured from the first result on.
+    pace: Pace,
+}
+
+impl Tally {
+    fn add(&mut self, took: Duration, has_timed_out: bool) {
+        if self.count == 0 || took < self.fastest {
             self.fastest = took;
-            self.first_end = now;
         }
 
         self.count += 1;
-        self.fastest = self.fastest.min(took);
-        self.total += took;
+        self.timeouts += u32::from(has_timed_out);
+        self.sum += took.as_secs_f64();
         self.squares += took.as_secs_f64().powi(2);
     }
 
-    /// Returns the sample if it is complete, and starts the next.
-    pub fn take_if_complete(
-        &mut self,
-        in_flight: u32,
-        is_unequal: bool,
-        now: Duration,
-    ) -> Option<Sample> {
-        let is_complete = if is_unequal {
-            self.count >= UNEQUAL_SIZE && self.is_representative(in_flight, now)
-        } else {
-            self.count >= SIZE
-        };
-        if !is_complete && self.count < UNEQUAL_SIZE_MAX {
+    /// Equally long jobs end in waves, which makes the pace uneven, so it counts for at most `longest`.
+    fn mean(&self, longest: Duration) -> f64 {
+        let mean = self.sum / f64::from(self.count);
+        if bugs::on(Bug::QuickBackendHidesQueue) {
+            return mean;
+        }
+        let by_pace = PACE_FACTOR * self.pace.latency();
+        mean.max(by_pace.min(longest.as_secs_f64()))
+    }
+
+    fn variance(&self) -> f64 {
+        let count = f64::from(self.count);
+        (self.squares / count - (self.sum / count).powi(2)).max(0.0)
+    }
+}
+
+/// Takes one sample after the other. Times are on the monotonic clock.
+#[derive(Debug, Default)]
+pub(super) struct Sampler {
+    tally: Tally,
+    /// When the first delivery since the last change of the limit started. Earlier ones are not sampled.
+    since: Option<Duration>,
+    last_sample: Duration,
+    last_end: Duration,
+    /// A few results often lack the slow ones, and their own variance then understates their error.
+    usual_variance: f64,
+    recent_pace: Pace,
+    /// The slowest success or timeout.
+    longest: Duration,
+}
+
+impl Sampler {
+    pub fn new(now: Duration) -> Sampler {
+        Sampler {
+            last_end: now,
+            ..Sampler::default()
+        }
+    }
+
+    pub fn restart(&mut self) {
+        self.tally = Tally::default();
+        self.since = None;
+    }
+
+    pub fn on_start(&mut self, now: Duration) {
+        self.since.get_or_insert(now);
+    }
+
+    /// Returns how long a new delivery can be expected to take.
+    pub fn latency_at_recent_pace(&self) -> Duration {
+        Duration::from_secs_f64(self.recent_pace.latency())
+    }
+
+    /// Counts the end of a delivery for the pace.
+    pub fn count(&mut self, ending: Ending) {
+        let interval = ending.now.saturating_sub(self.last_end);
+        let seconds = f64::from(ending.in_flight) * interval.as_secs_f64();
+        self.last_end = ending.now;
+
+        self.recent_pace.add(seconds, 1.0 - RESULT_WEIGHT);
+        if self.tally.count > 0 {
+            self.tally.pace.add(seconds, 1.0);
+        }
+    }
+
+    /// Records a success or a timeout, and returns the sample if that completes it.
+    pub fn record(&mut self, ending: Ending, has_timed_out: bool) -> Option<Sample> {
+        self.count(ending);
+        self.longest = self.longest.max(ending.took);
+
+        let since = self.since.filter(|since| ending.started() >= *since)?;
+        self.tally.add(ending.took, has_timed_out);
+
+        let length = ending.now.saturating_sub(since.max(self.last_sample));
+        if !self.is_complete(length) {
             return None;
         }
 
-        let sample = std::mem::take(self);
-        is_complete.then_some(sample)
+        let tally = std::mem::take(&mut self.tally);
+        self.last_sample = ending.now;
+        self.usual_variance += SAMPLE_WEIGHT * (tally.variance() - self.usual_variance);
+
+        let variance = tally.variance().max(self.usual_variance);
+        Some(Sample {
+            mean: Duration::from_secs_f64(tally.mean(self.longest)),
+            mean_of_returned: Duration::from_secs_f64(tally.sum / f64::from(tally.count)),
+            error: Duration::from_secs_f64((variance / f64::from(tally.count)).sqrt()),
+            fastest: tally.fastest,
+            timeouts: tally.timeouts,
+        })
     }
 
-    pub fn mean(&self) -> Duration {
-        self.total / self.count.max(1)
-    }
+    fn is_complete(&self, length: Duration) -> bool {
+        if self.tally.count < SIZE_MIN || length < LENGTH_MIN {
+            return false;
+        }
 
-    /// Returns the mean latency of the deliveries that are in flight at any one time. Each counts for as long
-    /// as it took, so quick ones hardly lower it.
-    pub fn weighted_mean(&self) -> Duration {
-        Duration::try_from_secs_f64(self.squares / self.total.as_secs_f64()).unwrap_or_default()
-    }
-
-    /// Returns whether the sample accounts for at least half of the deliveries in flight (Little's law).
-    /// Otherwise the slow ones have not returned yet.
-    fn is_representative(&self, in_flight: u32, now: Duration) -> bool {
-        2 * self.total >= in_flight * now.saturating_sub(self.first_end)
+        let mean = self.tally.mean(self.longest);
+        let error = (self.usual_variance / f64::from(self.tally.count)).sqrt();
+        let is_exact = error < ERROR_SHARE * mean + ERROR_MARGIN.as_secs_f64();
+        length.as_secs_f64() >= mean && (is_exact || self.tally.count >= SIZE_MAX)
     }
 }

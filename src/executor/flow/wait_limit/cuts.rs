@@ -1,0 +1,238 @@
+//! Decides from a path's latencies and from those of its guests when its limit is cut, and when it grows.
+
+use std::time::Duration;
+
+use super::guests::Waits;
+use super::limit::{Limit, Outcome, Restraint};
+use super::sample::Sample;
+use super::{Ending, Queue, WAIT_MAX, WAIT_TARGET, WaitLimit};
+use crate::bugs::{self, Bug};
+
+/// A backlog is cut for its own sake if its mean wait exceeds its timeout divided by this. The wait for the weakest
+/// of several backends is a multiple of the mean.
+const OWN_WAIT_DIVISOR: u32 = 5;
+/// That wait is believed up to this multiple of the longest that a success has shown. The rest may be hangs.
+const OWN_WAIT_FACTOR_MAX: f64 = 1.5;
+/// A path that is on time is cut too once its slowest success has grown by this factor since a queue was suspected.
+const LASTING_RISE_FACTOR: f64 = 1.5;
+/// A cut that does not wait for a sample leaves this much more of the wait, because its estimate is rough.
+const EARLY_CUT_MARGIN: Duration = Duration::from_millis(500);
+/// A cut must take at least this share, or it would not be worth the risk.
+const CUT_MIN: f64 = 0.2;
+/// It takes at most this share, because the length of the jobs may have been taken for a wait.
+const CUT_MAX: f64 = 0.86;
+/// It leaves this many deliveries of a path that can be quick, or samples would take too long.
+const QUICK_SIZE_MIN: u32 = 2;
+/// The delay of a guest is not believed to leave less than this for the backlog's jobs.
+const JOB_LENGTH_MIN: Duration = Duration::from_millis(150);
+/// Nor less than this share of the backlog's latency at times when no guest had to wait.
+const JOB_SHARE_MIN: f64 = 0.4;
+/// A sample with this many timeouts may have met a queue that other nodes keep full.
+const FREQUENT_TIMEOUTS: u32 = 3;
+
+impl WaitLimit {
+    /// Makes a first cut from the pace of the latest successes. A sample would take a whole round trip through
+    /// the queue, by which time requests may have begun to time out.
+    pub(super) fn cut_early(&mut self, success: Ending) {
+        if self.queue == Queue::Unseen || self.limit.is_some() || !self.may_cut(success) {
+            return;
+        }
+
+        let mut latency = self.sampler.latency_at_recent_pace();
+        if self.queue == Queue::Suspected {
+            // The pace is also low between the waves in which equally long jobs end.
+            latency = latency.min(self.highest_latency);
+        }
+
+        let mut wait = latency.saturating_sub(self.lowest_latency);
+        if !self.is_close_to_timeout(wait) {
+            wait = wait.min(self.guests.delay()).min(self.highest_latency);
+        }
+
+        if self.pause.allows_cut(latency, success.now) && !bugs::on(Bug::FirstCutAwaitsSample) {
+            let wait = wait.saturating_sub(EARLY_CUT_MARGIN);
+            self.cut(success.in_flight, latency, wait, success.now);
+        }
+    }
+
+    /// A path that is on time cannot afford a cut that may prove useless. But if its latency goes on rising, its
+    /// tasks fall due faster than the receiver serves them, and it would time out before its slots are full.
+    fn may_cut(&self, ending: Ending) -> bool {
+        let keeps_rising = self.highest_when_suspected.is_some_and(|earlier| {
+            self.highest_latency > earlier.mul_f64(LASTING_RISE_FACTOR)
+                && !bugs::on(Bug::RisingLatencyIgnored)
+        });
+        (ending.is_late || keeps_rising) && !ending.is_blameless
+    }
+
+    fn is_close_to_timeout(&self, wait: Duration) -> bool {
+        let longest_seen = self.highest_latency.saturating_sub(self.lowest_latency);
+        let mut credible_wait = wait.min(longest_seen.mul_f64(OWN_WAIT_FACTOR_MAX));
+        if bugs::on(Bug::HangsTakenForQueue) {
+            credible_wait = wait;
+        }
+
+        credible_wait > self.timeout / OWN_WAIT_DIVISOR && !bugs::on(Bug::BacklogTimesOutInQueue)
+    }
+
+    /// Undoes the last cut, makes another or lets the limit grow, according to a complete sample.
+    pub(super) fn adjust(&mut self, sample: Sample, ending: Ending) {
+        let waits = self.guests.take_waits(ending.now);
+        self.round_trip = sample.mean_of_returned;
+        if self.queue == Queue::Unseen || !self.judge_last_cut(sample, ending) {
+            return;
+        }
+
+        self.unhindered_latency = self.unhindered_latency.min(sample.upper_bound(2.0));
+        let guest_wait = self.wait_of_guests(sample, waits);
+
+        let is_paused = !self.pause.allows_cut(sample.mean, ending.now);
+        if self.may_cut(ending)
+            && !is_paused
+            && self.cut_for_waits(sample, waits, guest_wait, ending)
+        {
+            return;
+        }
+
+        // A path may have had only a share of the slots when it was cut, and could take all of them by now.
+        let has_ended = |limit: &mut Limit| limit.size > ending.in_flight.max(limit.initial_size);
+        if self.limit.take_if(has_ended).is_some() && is_paused {
+            self.queue = Queue::Suspected;
+        }
+        let Some(limit) = &mut self.limit else {
+            return;
+        };
+
+        if waits.are_absent {
+            self.unhindered_latency = sample.mean;
+        }
+        limit.update_own_latency(sample, guest_wait, waits.are_absent);
+
+        // During a pause, the delays of the guests are probably their own.
+        let restraint = match (waits.was_long && !is_paused, waits.are_noticeable) {
+            (false, _) => Restraint::None,
+            (true, false) => Restraint::SmallSteps,
+            (true, true) => Restraint::Hold,
+        };
+        if limit.grow(sample, restraint, ending.now) {
+            self.sampler.restart();
+        }
+    }
+
+    /// Returns how much of a sample's mean latency its guests put down to a queue.
+    fn wait_of_guests(&self, sample: Sample, waits: Waits) -> Duration {
+        let unhindered_share = self.unhindered_latency.mul_f64(JOB_SHARE_MIN);
+        let job_length = JOB_LENGTH_MIN
+            .max(self.lowest_latency)
+            .max(unhindered_share);
+
+        let wait = waits.in_queue_of(sample, self.lowest_latency, job_length);
+        wait.min(self.highest_latency)
+    }
+
+    /// Cuts the limit if the guests or the path itself wait for too long, and returns whether it has.
+    fn cut_for_waits(
+        &mut self,
+        sample: Sample,
+        waits: Waits,
+        guest_wait: Duration,
+        ending: Ending,
+    ) -> bool {
+        let Ending { in_flight, now, .. } = ending;
+        let size = in_flight.min(self.cut_size(now).unwrap_or(u32::MAX));
+
+        let own_latency = self.limit.as_ref().and_then(|limit| limit.own_latency);
+        let own_latency = own_latency.unwrap_or(self.lowest_latency);
+        let own_wait = sample.mean.saturating_sub(own_latency);
+        if own_wait > guest_wait && self.is_close_to_timeout(own_wait) && !waits.are_absent {
+            return self.cut(size, sample.mean, own_wait, now);
+        }
+
+        let has_waited = guest_wait.max(waits.longest_delay) > WAIT_MAX;
+        if !has_waited || !self.cut(size, sample.mean, guest_wait, now) {
+            return false;
+        }
+        if let Some(limit) = &mut self.limit {
+            limit.lower_own_latency(sample.mean.saturating_sub(guest_wait));
+        }
+        true
+    }
+
+    /// Judges the latest cut if it is on trial. Returns whether the sample may be used for a further change.
+    fn judge_last_cut(&mut self, sample: Sample, ending: Ending) -> bool {
+        let Some(limit) = &mut self.limit else {
+            return true;
+        };
+
+        let is_proven = self.queue == Queue::Proven;
+        let (latency, size_before) = match limit.judge(sample, is_proven) {
+            Outcome::Accepted => return true,
+            Outcome::Unclear => return false,
+            Outcome::Proven => {
+                self.queue = Queue::Proven;
+                self.pause.forgive();
+                return true;
+            }
+            Outcome::Useless {
+                latency,
+                size_before,
+            } => (latency, size_before),
+        };
+        self.sampler.restart();
+
+        // Among several backlogs or nodes, the cut of one has little effect although there is a queue.
+        if is_proven && ending.has_rivals && !bugs::on(Bug::SmallCutEndsWaitLimit) {
+            limit.size = size_before.min(2 * limit.size);
+            self.pause.start_short(latency, ending.now);
+            return false;
+        }
+
+        limit.size = size_before;
+        self.pause.start_long(latency, ending.now);
+        if !is_proven || bugs::on(Bug::SmallCutEndsWaitLimit) {
+            self.limit = None;
+        }
+        if !is_proven && sample.timeouts < FREQUENT_TIMEOUTS {
+            self.queue = Queue::Unseen;
+            self.rise.compare_with(self.highest_latency);
+        }
+        false
+    }
+
+    /// Cuts `size` deliveries with a mean `latency` so that their `wait` falls to the target, and returns whether
+    /// that was worthwhile. At the same throughput, their number is proportional to the latency (Little's law).
+    fn cut(&mut self, size: u32, latency: Duration, wait: Duration, now: Duration) -> bool {
+        let excess = wait.saturating_sub(WAIT_TARGET);
+        if excess.is_zero() || excess < latency.mul_f64(CUT_MIN) {
+            return false;
+        }
+
+        let share = excess.div_duration_f64(latency).min(CUT_MAX);
+        let size_min = if self.lowest_latency < WAIT_TARGET {
+            QUICK_SIZE_MIN
+        } else {
+            1
+        };
+        let new_size = size_min.max(size - (share * f64::from(size)) as u32);
+        if new_size >= size {
+            return false;
+        }
+
+        // The queue of a burst is still filling, which would hide the effect of the first cut.
+        let needs_trial = self.limit.is_some() || self.queue != Queue::Proven;
+        let limit = self.limit.get_or_insert(Limit::new(size, now));
+        if needs_trial || bugs::on(Bug::FillingQueueEndsWaitLimit) {
+            limit.start_trial(size, latency, new_size == size_min);
+        }
+        limit.cut_to(new_size, now);
+
+        self.round_trip = latency;
+        self.on_cut();
+        true
+    }
+
+    pub(super) fn on_cut(&mut self) {
+        self.sampler.restart();
+        self.guests.on_cut();
+    }
+}

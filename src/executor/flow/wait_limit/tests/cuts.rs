@@ -1,0 +1,368 @@
+//! How the limit is cut, undone and raised once a queue has shown.
+
+use super::*;
+
+/// A path whose jobs take 200 ms without a queue. Times are in milliseconds.
+struct Path {
+    limit: WaitLimit,
+    has_rivals: bool,
+    now: u64,
+}
+
+impl Path {
+    fn new(queue: Queue) -> Path {
+        Path {
+            limit: WaitLimit {
+                queue,
+                lowest_latency: millis(200),
+                highest_latency: millis(60_000),
+                timeout: LONG_TIMEOUT,
+                ..unlimited()
+            },
+            has_rivals: false,
+            now: 0,
+        }
+    }
+
+    fn suspected() -> Path {
+        Path::new(Queue::Suspected)
+    }
+
+    /// Returns a path that has been cut to nine, with the effect that this has on four workers.
+    fn limited() -> Path {
+        let mut path = Path::suspected();
+        path.round(2_800, &[2_600]);
+        assert_eq!(path.round(450, &[250]), Some(9));
+
+        path.limit.guests = Guests::default();
+        path
+    }
+
+    fn size(&self) -> Option<u32> {
+        self.limit.size(millis(self.now))
+    }
+
+    /// Completes a sample with this latency, beside guests with these waits. Returns the size.
+    fn round(&mut self, latency: u64, waits: &[u64]) -> Option<u32> {
+        self.complete(sample(latency), waits)
+    }
+
+    fn complete(&mut self, sample: Sample, waits: &[u64]) -> Option<u32> {
+        let in_flight = self.size().unwrap_or(SLOTS).min(SLOTS);
+        self.limit.on_start(0, millis(self.now));
+        for wait in waits {
+            self.limit.guests.record(Some(guest(self.now + 1, *wait)));
+            self.now += 1 + wait;
+        }
+
+        let took = sample.mean.as_millis() as u64;
+        self.now += took.saturating_sub(waits.iter().sum());
+        self.limit.last_success = millis(self.now);
+        let ending = Ending {
+            has_rivals: self.has_rivals,
+            ..ending(took, in_flight, self.now)
+        };
+        self.limit.adjust(sample, ending);
+        self.size()
+    }
+
+    /// Returns how many rounds it takes until there is a cut.
+    fn rounds_until_cut(&mut self, latency: u64, wait: u64) -> usize {
+        let is_cut = |_: &usize| {
+            self.limit.queue = self.limit.queue.max(Queue::Suspected);
+            let size = self.size().unwrap_or(SLOTS);
+            self.round(latency, &[wait]).is_some_and(|new| new < size)
+        };
+        (1..1_000).find(is_cut).unwrap()
+    }
+}
+
+#[test]
+fn wait_of_over_half_a_second_is_cut_to_a_quarter() {
+    assert_eq!(Path::suspected().round(700, &[500]), None);
+    assert_eq!(Path::suspected().round(701, &[501]), Some(36));
+    assert_eq!(Path::suspected().round(2_800, &[2_600]), Some(9));
+
+    assert_eq!(Path::suspected().round(2_800, &[]), None);
+    assert_eq!(Path::new(Queue::Unseen).round(2_800, &[2_600]), None);
+}
+
+#[test]
+fn cut_takes_from_a_fifth_to_86_percent() {
+    assert_eq!(Path::suspected().round(5_000, &[1_240]), None);
+    assert_eq!(Path::suspected().round(5_000, &[1_260]), Some(45));
+    assert_eq!(Path::suspected().round(8_000, &[7_800]), Some(8));
+}
+
+#[test]
+fn cut_leaves_two_deliveries_of_a_path_that_has_been_quicker_than_250_milliseconds() {
+    let size_after = |lowest| {
+        let mut path = Path::suspected();
+        path.limit.lowest_latency = millis(lowest);
+        assert_eq!(path.round(60_000, &[59_000]), Some(8));
+        assert_eq!(path.round(9_000, &[8_500]), Some(2));
+        path.round(2_000, &[1_700])
+    };
+
+    assert_eq!(size_after(249), Some(2));
+    assert_eq!(size_after(250), Some(1));
+}
+
+#[test]
+fn path_is_cut_without_guests_if_it_waits_for_over_a_fifth_of_its_timeout() {
+    let size_after = |latency, highest| {
+        let mut path = Path::suspected();
+        path.limit.timeout = TIMEOUT;
+        path.limit.highest_latency = millis(highest);
+        path.round(latency, &[])
+    };
+
+    assert_eq!(size_after(2_200, 5_000), None);
+    assert_eq!(size_after(2_201, 5_000), Some(12));
+
+    // The rest of the latency may be due to tasks that hang.
+    assert_eq!(size_after(4_000, 1_533), None);
+    assert!(size_after(4_000, 1_534).is_some());
+}
+
+#[test]
+fn path_that_is_on_time_is_cut_only_if_its_latency_rises_by_half_again() {
+    let is_cut = |highest_when_suspected| {
+        let mut limit = Path::suspected().limit;
+        limit.timeout = TIMEOUT;
+        limit.highest_latency = millis(6_000);
+        limit.highest_when_suspected = Some(millis(highest_when_suspected));
+
+        let on_time = Ending {
+            is_late: false,
+            ..ending(4_000, SLOTS, 10_000)
+        };
+        limit.adjust(sample(4_000), on_time);
+        limit.size(on_time.now).is_some()
+    };
+
+    assert!(is_cut(3_999));
+    assert!(!is_cut(4_000));
+}
+
+#[test]
+fn first_cut_follows_the_pace_and_aims_for_a_wait_of_750_milliseconds() {
+    let mut limit = Path::new(Queue::Proven).limit;
+    limit.timeout = TIMEOUT;
+
+    // At 20 a second, the deliveries in flight take 2.8 seconds.
+    let success = ending(1_000, SLOTS, 50);
+    limit.sampler.count(success);
+    limit.cut_early(success);
+    assert_eq!(limit.size(success.now), Some(19));
+}
+
+#[test]
+fn delay_that_the_quickest_requests_do_not_share_is_believed_within_limits() {
+    let wait = |latency, lowest, job_length, delays: &[u64]| {
+        let mut guests = Guests::default();
+        guests.on_start(Duration::ZERO);
+        for (index, delay) in (0..).zip(delays) {
+            guests.record(Some(guest(10_000 * index + 1, *delay)));
+        }
+
+        let sample = Sample {
+            fastest: millis(lowest),
+            ..sample(latency)
+        };
+        let waits = guests.take_waits(Duration::ZERO);
+        let wait = waits.in_queue_of(sample, millis(lowest), millis(job_length));
+        (wait.as_secs_f64() * 1_000.0).round()
+    };
+
+    assert_eq!(wait(5_000, 200, 200, &[0, 0, 0, 2_000]), 750.0);
+    assert_eq!(wait(800, 200, 200, &[0, 0, 0, 2_000]), 600.0);
+    assert_eq!(wait(5_000, 5_000, 5_000, &[2_000, 4_000]), 3_000.0);
+    assert_eq!(wait(2_000, 2_000, 2_000, &[2_000, 4_000]), 1_700.0);
+}
+
+#[test]
+fn such_a_delay_leaves_150_milliseconds_and_40_percent_of_the_latency_without_a_queue() {
+    let size_after = |unhindered| {
+        let mut path = Path::suspected();
+        path.limit.lowest_latency = Duration::ZERO;
+        path.limit.unhindered_latency = millis(unhindered);
+
+        let sample = Sample {
+            fastest: Duration::ZERO,
+            ..sample(1_000)
+        };
+        path.complete(sample, &[0, 0, 0, 2_350])
+    };
+
+    assert_eq!(size_after(0), Some(23));
+    assert_eq!(size_after(1_000), Some(37));
+}
+
+#[test]
+fn cut_must_have_35_percent_of_its_expected_effect_within_two_samples() {
+    let sizes_after = |latency| {
+        let mut path = Path::suspected();
+        assert_eq!(path.round(2_000, &[1_250]), Some(28));
+        [(); 2].map(|()| path.round(latency, &[]))
+    };
+
+    assert_eq!(sizes_after(1_649), [Some(28), Some(28)]);
+    assert_eq!(sizes_after(1_651), [Some(28), None]);
+    assert_eq!(sizes_after(1_800), [None, None]);
+}
+
+#[test]
+fn cuts_count_as_useless_only_once_they_have_taken_two_fifths_together() {
+    let mut path = Path::suspected();
+
+    let sizes = [(); 3].map(|()| path.round(2_000, &[850]));
+    assert_eq!(sizes, [Some(40), Some(28), None]);
+}
+
+#[test]
+fn useless_limits_are_32_to_512_round_trips_apart() {
+    let mut path = Path::suspected();
+
+    let pauses = [(); 7].map(|()| {
+        let pause = path.rounds_until_cut(2_000, 1_800);
+        assert_eq!(path.round(2_000, &[1_800]), None);
+        pause
+    });
+    assert_eq!(pauses, [1, 32, 64, 128, 256, 512, 512]);
+}
+
+#[test]
+fn pause_does_not_apply_once_the_latency_has_risen_by_two_fifths() {
+    let is_cut_at = |latency| {
+        let mut path = Path::suspected();
+        assert!(path.round(2_000, &[1_800]).is_some());
+        assert_eq!(path.round(2_000, &[1_800]), None);
+
+        path.limit.queue = Queue::Suspected;
+        path.round(latency, &[1_800]).is_some()
+    };
+
+    assert!(!is_cut_at(2_799));
+    assert!(is_cut_at(2_801));
+}
+
+#[test]
+fn useless_cut_beside_rivals_only_doubles_the_limit_for_four_round_trips() {
+    let undo = |has_rivals| {
+        let mut path = Path::limited();
+        path.has_rivals = has_rivals;
+
+        let sizes = [(); 3].map(|()| path.round(2_000, &[1_800]).unwrap());
+        (sizes, path.rounds_until_cut(2_000, 1_800))
+    };
+
+    assert_eq!(undo(true), ([3, 3, 6], 4));
+    assert_eq!(undo(false), ([3, 3, 9], 32));
+}
+
+#[test]
+fn each_second_without_a_success_admits_as_many_again() {
+    let path = Path::limited();
+
+    let sizes = [999, 1_000, 2_000].map(|silence| path.limit.size(millis(path.now + silence)));
+    assert_eq!(sizes, [9, 18, 27].map(Some));
+}
+
+#[test]
+fn deliveries_that_a_success_has_overtaken_without_a_wait_no_longer_count() {
+    let size_after = |earlier, since, took, in_flight| {
+        let mut path = Path::limited();
+        path.limit.record(ending(earlier, 9, path.now), false);
+
+        path.now += since;
+        let success = ending(took, in_flight, path.now);
+        path.limit.on_success(success, LONG_TIMEOUT, None);
+        path.size()
+    };
+
+    assert_eq!(size_after(1_700, 0, 324, 10), Some(19));
+    assert_eq!(size_after(1_700, 0, 325, 10), Some(9));
+    assert_eq!(size_after(1_700, 0, 324, 9), Some(9));
+
+    assert_eq!(size_after(1_701, 14_999, 324, 10), Some(9));
+    assert_eq!(size_after(1_701, 15_000, 324, 10), Some(19));
+}
+
+#[test]
+fn limit_grows_ever_faster_without_a_queue_until_it_ends() {
+    let mut path = Path::limited();
+
+    let sizes = [(); 10].map(|()| path.round(200, &[]).unwrap());
+    assert_eq!(sizes, [10, 12, 14, 17, 21, 26, 32, 40, 50, 62]);
+    assert_eq!(path.round(200, &[]), None);
+}
+
+#[test]
+fn limit_grows_until_the_latency_has_risen_by_125_milliseconds_and_a_tenth() {
+    assert_eq!(Path::limited().round(361, &[]), Some(10));
+    assert_eq!(Path::limited().round(362, &[]), Some(9));
+}
+
+#[test]
+fn limit_grows_again_after_20_seconds() {
+    let mut path = Path::limited();
+    let cut_at = 2_801;
+
+    while path.round(500, &[]) == Some(9) {}
+    assert_eq!((path.now - cut_at) / 1_000, 20);
+}
+
+#[test]
+fn limit_grows_again_after_five_guests_with_a_mean_delay_below_100_milliseconds() {
+    let size_after = |waits: &[u64]| {
+        let mut path = Path::suspected();
+        assert_eq!(path.round(2_800, &[2_600]), Some(9));
+        path.round(900, waits)
+    };
+
+    assert_eq!(size_after(&[99; 5]), Some(10));
+    assert_eq!(size_after(&[101; 5]), Some(9));
+    assert_eq!(size_after(&[99; 4]), Some(9));
+}
+
+#[test]
+fn long_delay_restrains_growth_for_ten_seconds() {
+    let mut path = Path::limited();
+    path.limit.limit.as_mut().unwrap().size = 40;
+
+    assert_eq!(path.round(200, &[501]), Some(40));
+    let delayed_at = path.now;
+    assert_eq!(path.round(200, &[1, 2]), Some(41));
+    assert_eq!(path.round(200, &[]), Some(42));
+
+    path.now = delayed_at + 10_000 - 200;
+    path.limit.last_success = millis(path.now);
+    assert_eq!(path.round(200, &[]), Some(44));
+}
+
+#[test]
+fn limit_ends_30_seconds_or_four_round_trips_after_the_last_success() {
+    for (latency, end) in [(3_000, 33_000), (20_000, 100_000)] {
+        let mut path = Path::suspected();
+        path.round(latency, &[latency - 200]);
+
+        assert!(path.limit.size(millis(end - 1)).is_some());
+        assert_eq!(path.limit.size(millis(end)), None);
+    }
+}
+
+#[test]
+fn limit_may_be_passed_twice_in_each_round_trip_and_every_300_milliseconds() {
+    let mut path = Path::limited();
+
+    path.limit.on_start(8, millis(path.now));
+    assert!(path.limit.next_pass() <= millis(path.now));
+
+    path.limit.on_start(9, millis(path.now));
+    assert_eq!(path.limit.next_pass(), millis(path.now + 225));
+
+    path.round(800, &[400]);
+    path.limit.on_start(9, millis(path.now));
+    assert_eq!(path.limit.next_pass(), millis(path.now + 300));
+}
