@@ -224,6 +224,7 @@ QUEUEING = [
     Case("queue-slow-jobs", [SLOW_MAILS, QUEUED_ORDERS], Behaviour(workers=8)),
     balanced("queue-round-robin", QUICK_MAILS, Balancer((4, 2))),
     balanced("queue-round-robin-varied", VARIED_MAILS, Balancer((8, 2))),
+    balanced("queue-round-robin-growing", replace(QUICK_MAILS, rate=33), Balancer((4, 2))),
     balanced("queue-least-conn", QUICK_MAILS, Balancer((8, 4, 1), uses_least_conn=True)),
     balanced("queue-least-conn-varied", VARIED_MAILS, Balancer((8, 8, 2), uses_least_conn=True)),
 ]

@@ -296,3 +296,48 @@ pub fn check_slow_orders(case: &mut Case) -> Verdict {
     }
     run_at_full_speed(case, &[mailing, orders], 1).map(drop)
 }
+
+/// The path has had a few requests in flight before, long enough ago for the node to have stopped watching it.
+pub fn check_second_mailing(case: &mut Case) -> Verdict {
+    let [mut mailing, _] = streams(case, 8, 500);
+    mailing.period = 50 * SECOND..50 * SECOND + 1;
+    mailing.timeout = 10 * SECOND;
+    let earlier = Stream {
+        period: SECOND..SECOND + 1,
+        batch: 24,
+        capacity: Some(Capacity::PoolOf(0)),
+        ..mailing.clone()
+    };
+
+    let tasks = run(case, [mailing, earlier], 1);
+    let requests = tasks[0].iter().flat_map(|task| &task.requests);
+    let period = 70 * SECOND..80 * SECOND;
+    let busy_time: u64 = requests
+        .filter(|request| period.contains(&request.start))
+        .map(|request| request.end - request.start)
+        .sum();
+
+    let in_flight = busy_time / (period.end - period.start);
+    require!(in_flight <= 45, "the mailing had {in_flight} in flight");
+    Ok(())
+}
+
+/// There is no queue, but the first tasks are much quicker than the rest, just as they would be with one.
+pub fn check_quick_tasks_before_slow_ones(case: &mut Case) -> Verdict {
+    let [mailing, _] = mailing_and_orders(56, 3 * SECOND);
+    let mailing = Stream {
+        period: 15 * SECOND..15 * SECOND + 1,
+        timeout: 10 * SECOND,
+        capacity: None,
+        ..mailing
+    };
+    let start = mailing.period.start - case.pick(&[50, 10 * SECOND]);
+    let quick = Stream {
+        period: start..start + 1,
+        batch: case.pick(&[20, 50]),
+        latency: Latency::Fixed(100),
+        ..mailing.clone()
+    };
+
+    run_at_full_speed(case, &[mailing, quick], 1).map(drop)
+}

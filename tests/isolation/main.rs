@@ -1322,3 +1322,13 @@ fn cluster_is_cut_before_the_weakest_backend_times_out() {
 fn backlog_that_grows_slowly_is_kept_from_timing_out_at_the_weakest_backend() {
     check_seeds(3, unequal_backends::check_growing_backlog);
 }
+
+#[test]
+fn long_queue_is_noticed_on_a_path_that_has_been_used_before() {
+    check_seeds(2, long_queue::check_second_mailing);
+}
+
+#[test]
+fn quick_tasks_before_slow_ones_are_not_taken_for_a_long_queue() {
+    check_seeds(3, long_queue::check_quick_tasks_before_slow_ones);
+}

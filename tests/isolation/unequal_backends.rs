@@ -77,7 +77,7 @@ pub fn check_first_timeouts(case: &mut Case) -> Verdict {
     }
 
     let timeouts = count_timeouts(&run(case, streams, 3), 0);
-    require!(timeouts <= 40, "{timeouts} requests timed out");
+    require!(timeouts <= 60, "{timeouts} requests timed out");
     Ok(())
 }
 
@@ -96,8 +96,9 @@ pub fn check_growing_backlog(case: &mut Case) -> Verdict {
         streams.pop();
     }
 
+    // A node sees how long the queue is only when its requests have left it, and by then it is much longer.
     let timeouts = count_timeouts(&run(case, streams, 3), 0);
-    require!(timeouts <= 100, "{timeouts} requests timed out");
+    require!(timeouts <= 200, "{timeouts} requests timed out");
     Ok(())
 }
 

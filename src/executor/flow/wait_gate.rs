@@ -68,6 +68,7 @@ impl Gates {
 impl Scope {
     /// Records the start of a path's delivery before it counts as in flight.
     pub(super) fn watch_start(&mut self, now: Duration) {
+        self.wait_limit.take_if(|limit| limit.is_outdated(now));
         if self.wait_limit.is_none() && self.in_flight >= WATCHED_FROM {
             let last_success = self.controller.last_success;
             let ended = last_success.map_or(Duration::ZERO, |success| success.ended);

@@ -13,8 +13,6 @@ use crate::bugs::{self, Bug};
 const OWN_WAIT_DIVISOR: u32 = 5;
 /// That wait is believed up to this multiple of the longest that a success has shown. The rest may be hangs.
 const OWN_WAIT_FACTOR_MAX: f64 = 1.5;
-/// A path that is on time is cut too once its slowest success has grown by this factor since a queue was suspected.
-const LASTING_RISE_FACTOR: f64 = 1.5;
 /// A cut that does not wait for a sample leaves this much more of the wait, because its estimate is rough.
 const EARLY_CUT_MARGIN: Duration = Duration::from_millis(500);
 /// A cut must take at least this share, or it would not be worth the risk.
@@ -58,11 +56,7 @@ impl WaitLimit {
     /// A path that is on time cannot afford a cut that may prove useless. But if its latency goes on rising, its
     /// tasks fall due faster than the receiver serves them, and it would time out before its slots are full.
     fn may_cut(&self, ending: Ending) -> bool {
-        let keeps_rising = self.highest_when_suspected.is_some_and(|earlier| {
-            self.highest_latency > earlier.mul_f64(LASTING_RISE_FACTOR)
-                && !bugs::on(Bug::RisingLatencyIgnored)
-        });
-        (ending.is_late || keeps_rising) && !ending.is_blameless
+        (ending.is_late || ending.now < self.rising_until) && !ending.is_blameless
     }
 
     fn is_close_to_timeout(&self, wait: Duration) -> bool {
@@ -103,10 +97,10 @@ impl WaitLimit {
             return;
         };
 
-        if waits.are_absent {
+        if waits.is_queue_empty {
             self.unhindered_latency = sample.mean;
         }
-        limit.update_own_latency(sample, guest_wait, waits.are_absent);
+        limit.update_own_latency(sample, guest_wait, waits.is_queue_empty);
 
         // During a pause, the delays of the guests are probably their own.
         let restraint = match (waits.was_long && !is_paused, waits.are_noticeable) {
@@ -141,10 +135,17 @@ impl WaitLimit {
         let Ending { in_flight, now, .. } = ending;
         let size = in_flight.min(self.cut_size(now).unwrap_or(u32::MAX));
 
-        let own_latency = self.limit.as_ref().and_then(|limit| limit.own_latency);
-        let own_latency = own_latency.unwrap_or(self.lowest_latency);
+        // The first sample under a limit shows what the jobs take, unless the queue has not drained yet.
+        let own_latency = match &self.limit {
+            Some(Limit {
+                own_latency: Some(latency),
+                ..
+            }) => *latency,
+            Some(_) if sample.timeouts == 0 => sample.mean,
+            _ => self.lowest_latency,
+        };
         let own_wait = sample.mean.saturating_sub(own_latency);
-        if own_wait > guest_wait && self.is_close_to_timeout(own_wait) && !waits.are_absent {
+        if own_wait > guest_wait && self.is_close_to_timeout(own_wait) && !waits.is_queue_empty {
             return self.cut(size, sample.mean, own_wait, now);
         }
 
@@ -163,6 +164,14 @@ impl WaitLimit {
         let Some(limit) = &mut self.limit else {
             return true;
         };
+
+        if limit.refutes_queue(sample) && !ending.has_rivals {
+            self.queue = Queue::Unseen;
+            self.limit = None;
+            self.pause.start_long(sample.mean, ending.now);
+            self.rise.compare_with(self.highest_latency);
+            return false;
+        }
 
         let is_proven = self.queue == Queue::Proven;
         let (latency, size_before) = match limit.judge(sample, is_proven) {

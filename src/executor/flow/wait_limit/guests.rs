@@ -84,7 +84,9 @@ pub(super) struct Waits {
     pub longest_delay: Duration,
     /// It also includes earlier guests since the last cut.
     mean_delay: Duration,
-    pub are_absent: bool,
+    /// Whether several guests have had no wait.
+    pub is_queue_empty: bool,
+    /// Whether their mean delay is too long for a limit to grow.
     pub are_noticeable: bool,
     /// Whether a guest has lately been delayed by more than [`WAIT_MAX`].
     pub was_long: bool,
@@ -141,6 +143,7 @@ pub(super) struct Guests {
 impl Guests {
     pub fn on_cut(&mut self) {
         self.settled_at = None;
+        self.suspicious = 0;
         self.count = 0;
         self.waits = Waits::default();
     }
@@ -176,7 +179,7 @@ impl Guests {
         waits.longest_latency = waits.longest_latency.max(guest.took);
         waits.longest_delay = waits.longest_delay.max(delay);
         waits.mean_delay = waits.mean_delay.mul_f64(1.0 - weight) + delay.mul_f64(weight);
-        waits.are_absent = self.count >= NO_DELAY_GUESTS && waits.mean_delay < NO_DELAY;
+        waits.is_queue_empty = self.count >= NO_DELAY_GUESTS && waits.mean_delay < NO_DELAY;
     }
 
     /// Returns whether paths that are usually quick have become slow beside the backlog.

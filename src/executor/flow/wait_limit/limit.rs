@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::WAIT_TARGET;
 use super::sample::Sample;
+use super::{Ending, WAIT_TARGET};
 use crate::bugs::{self, Bug};
 
 /// Cuts have helped if the latency falls by this share of what was expected. Other nodes may not have cut yet.
@@ -15,6 +15,8 @@ const TELLING_CUT: f64 = 0.4;
 const TELLING_SAMPLES: u32 = 2;
 /// Unless a queue has been proven, one sample is enough if its latency is clearly above this share of what it was.
 const UNCHANGED_LATENCY_SHARE: f64 = 0.9;
+/// A first cut that is not on trial must lower the latency to this share of what the deliveries in flight take.
+const FIRST_CUT_SHARE_MAX: f64 = 0.8;
 /// The latency without a queue is believed up to this multiple of the mean of the results that have returned.
 const RETURNED_FACTOR_MAX: f64 = 1.2;
 /// Each step of growth is this multiple of the one before, up to the size divided by the divisor.
@@ -69,6 +71,9 @@ pub(super) struct Limit {
     /// Whether it has taken over from the limit for a burst.
     pub is_for_burst: bool,
     pub last_cut: Duration,
+    /// The total latency and the number of the deliveries that were in flight at the first cut, until a sample has
+    /// been compared with them.
+    before_first_cut: Option<(Duration, u32)>,
     trial: Option<Trial>,
     /// The latest step of growth, or zero if the latest sample has led to none.
     step: f64,
@@ -83,6 +88,7 @@ impl Limit {
             own_latency: None,
             is_for_burst: false,
             last_cut: now,
+            before_first_cut: Some((Duration::ZERO, 0)),
             trial: None,
             step: 0.0,
             next_growth: now + GROWTH_PERIOD,
@@ -91,6 +97,8 @@ impl Limit {
 
     /// Puts the next cut on trial, together with any that have not been judged yet.
     pub fn start_trial(&mut self, size: u32, latency: Duration, is_exhausted: bool) {
+        self.before_first_cut = None;
+
         let trial = self.trial.get_or_insert(Trial {
             size_before: size,
             latency_before: latency,
@@ -105,6 +113,27 @@ impl Limit {
         self.last_cut = now;
         self.size = size;
         self.step = 0.0;
+    }
+
+    /// Records a success or a timeout.
+    pub fn record(&mut self, ending: Ending) {
+        if let Some((total, count)) = &mut self.before_first_cut
+            && ending.started() <= self.last_cut
+        {
+            *total += ending.took;
+            *count += 1;
+        }
+    }
+
+    /// Returns whether the first sample is about as slow as the deliveries before the limit were. The jobs have
+    /// then become slower during a burst, which looks like a queue.
+    pub fn refutes_queue(&mut self, sample: Sample) -> bool {
+        let Some((total, count @ 1..)) = self.before_first_cut.take() else {
+            return false;
+        };
+
+        let is_unchanged = sample.upper_bound(1.0) >= (total / count).mul_f64(FIRST_CUT_SHARE_MAX);
+        is_unchanged && sample.timeouts == 0 && !bugs::on(Bug::UselessWaitLimitKept)
     }
 
     pub fn judge(&mut self, sample: Sample, is_queue_proven: bool) -> Outcome {

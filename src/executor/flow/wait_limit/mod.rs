@@ -5,9 +5,9 @@
 //! it keeps the workers busy.
 //!
 //! Jobs that are merely slow or varied must not be taken for a queue, so nothing is cut without a sign that the
-//! latency depends on the load (`onset.rs`, `rise.rs`, `guests.rs`). From then on, the backlog is judged by its mean latency, which is
-//! proportional to its concurrency once the workers are busy, however a load balancer divides the requests among
-//! them. A cut that does not lower that latency is undone (`cuts.rs`, `limit.rs`).
+//! latency depends on the load (`onset.rs`, `rise.rs`, `guests.rs`). From then on, the backlog is judged by its
+//! mean latency. Once the workers are busy, that is proportional to its concurrency, however a load balancer
+//! divides the requests among them. A cut that does not lower it is undone (`cuts.rs`, `limit.rs`).
 
 mod burst;
 mod cuts;
@@ -40,9 +40,11 @@ pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
 /// Without a success for this many round trips, and at least this long, the deliveries in flight are stuck.
 const STUCK_AFTER_ROUNDS: u32 = 2;
 const STUCK_AFTER_MIN: Duration = Duration::from_secs(1);
-/// They no longer count if a success overtakes them, unless a result has shown this long a wait within that time.
+/// Deliveries that a success overtakes count as stuck too, but not for a while after a result with this long a wait.
 const LONG_WAIT: Duration = Duration::from_millis(1_500);
 const LONG_WAIT_COUNTS_FOR: Duration = Duration::from_secs(15);
+/// A latency counts as still rising for this long after it has passed its previous maximum again.
+const RISING_FOR: Duration = Duration::from_secs(10);
 /// Keys with nothing in flight may pass the limit this many times in each round trip, and at least this often.
 const PASSES_PER_ROUND: u32 = 2;
 const PASS_INTERVAL_MAX: Duration = Duration::from_millis(300);
@@ -96,8 +98,8 @@ pub(super) struct WaitLimit {
     /// The fastest and the slowest success.
     lowest_latency: Duration,
     highest_latency: Duration,
-    /// What the slowest was when a queue was last suspected.
-    highest_when_suspected: Option<Duration>,
+    /// Until when the latency counts as still rising.
+    rising_until: Duration,
     /// The mean latency at times when no guest had to wait, or zero.
     unhindered_latency: Duration,
     /// The mean latency of the results in the latest sample, or the one that has led to a cut since.
@@ -189,10 +191,10 @@ impl WaitLimit {
             self.last_pass = now;
         }
 
-        self.onset.on_start(now);
+        self.onset.on_start(others, now);
         self.rise.on_start(now);
         self.guests.on_start(now);
-        self.sampler.on_start(now);
+        self.sampler.on_start(others, now);
     }
 
     /// Records a success. `guest` is the latest one that the path may be cut for.
@@ -239,6 +241,7 @@ impl WaitLimit {
 
     /// Records a failure that says nothing about the latency of the jobs.
     pub fn on_error(&mut self, ending: Ending) {
+        self.onset.on_error(ending);
         self.sampler.count(ending);
     }
 
@@ -246,6 +249,9 @@ impl WaitLimit {
     fn record(&mut self, ending: Ending, has_timed_out: bool) {
         if ending.took.saturating_sub(self.lowest_latency) > LONG_WAIT {
             self.long_wait_until = ending.now + LONG_WAIT_COUNTS_FOR;
+        }
+        if let Some(limit) = &mut self.limit {
+            limit.record(ending);
         }
 
         if let Some(sample) = self.sampler.record(ending, has_timed_out) {
@@ -272,17 +278,21 @@ impl WaitLimit {
         }
     }
 
-    fn look_for_queue(&mut self, ending: Ending) {
-        if self.onset.shows_queue(ending) && !bugs::on(Bug::BurstShowsNoQueue) {
-            self.queue = Queue::Proven;
-        }
-
-        let has_risen = self.rise.shows_queue(ending) && !bugs::on(Bug::RisingLatencyIgnored);
+    fn look_for_queue(&mut self, success: Ending) {
+        let has_risen = self.rise.shows_queue(success) && !bugs::on(Bug::RisingLatencyIgnored);
         let are_guests_slow = self.guests.show_queue() && !bugs::on(Bug::SlowGuestsShowNoQueue);
         let has_sign = has_risen || are_guests_slow || bugs::on(Bug::VariedJobsTakenForQueue);
-        if has_sign && self.queue == Queue::Unseen && self.is_served_in_order(ending) {
+
+        if self.queue != Queue::Unseen && has_risen {
+            self.rising_until = success.now + RISING_FOR;
+            self.rise.compare_with(self.highest_latency);
+        } else if self.queue == Queue::Unseen && has_sign && self.is_served_in_order(success) {
             self.queue = Queue::Suspected;
-            self.highest_when_suspected = Some(self.highest_latency);
+            self.rise.compare_with(self.highest_latency);
+        }
+
+        if self.onset.shows_queue(success) && !bugs::on(Bug::BurstShowsNoQueue) {
+            self.queue = Queue::Proven;
         }
     }
 

@@ -12,6 +12,8 @@ use super::Ending;
 const SIZE_MIN: u32 = 16;
 /// This many of its successes are compared, with up to twice as many later deliveries.
 const COMPARED_MAX: usize = 64;
+/// A burst is over once fewer deliveries than its size divided by this are in flight.
+const ENDED_DIVISOR: usize = 4;
 /// The [`evidence`] that shows a queue. It stands for a probability of about 0.7 %.
 const EVIDENCE_MIN: f64 = 5.0;
 /// A success of the burst must be quicker than the later deliveries by this factor.
@@ -100,14 +102,27 @@ impl Onset {
         }
     }
 
-    pub fn on_start(&mut self, now: Duration) {
+    /// Records the start of a delivery that meets this many others.
+    pub fn on_start(&mut self, others: usize, now: Duration) {
         self.starts = self.starts.saturating_add(1);
 
+        // Once most of a burst has ended without being replaced, later deliveries say nothing about it.
+        self.comparison.take_if(|comparison| {
+            others < comparison.size / ENDED_DIVISOR
+                || comparison.later_starts.len() >= 2 * COMPARED_MAX
+        });
         if let Some(comparison) = &mut self.comparison {
             comparison.later_starts.push(now);
-            if comparison.later_starts.len() > 2 * COMPARED_MAX {
-                self.comparison = None;
-            }
+        }
+    }
+
+    /// Records a failure, which must not count as a later delivery that is still in flight.
+    pub fn on_error(&mut self, failure: Ending) {
+        if let Some(comparison) = &mut self.comparison
+            && failure.started() >= comparison.closed_at
+            && !comparison.later_starts.is_empty()
+        {
+            comparison.later_starts.remove(0);
         }
     }
 

@@ -107,7 +107,9 @@ pub(super) struct Sampler {
     /// When the first delivery since the last change of the limit started. Earlier ones are not sampled.
     since: Option<Duration>,
     last_sample: Duration,
-    last_end: Duration,
+    /// When a delivery last started or ended, and the seconds spent in flight between the last end and then.
+    last_event: Duration,
+    seconds_in_flight: f64,
     /// A few results often lack the slow ones, and their own variance then understates their error.
     usual_variance: f64,
     recent_pace: Pace,
@@ -118,7 +120,7 @@ pub(super) struct Sampler {
 impl Sampler {
     pub fn new(now: Duration) -> Sampler {
         Sampler {
-            last_end: now,
+            last_event: now,
             ..Sampler::default()
         }
     }
@@ -128,8 +130,16 @@ impl Sampler {
         self.since = None;
     }
 
-    pub fn on_start(&mut self, now: Duration) {
+    /// Records the start of a delivery that meets this many others.
+    pub fn on_start(&mut self, others: usize, now: Duration) {
         self.since.get_or_insert(now);
+        self.advance(others as f64, now);
+    }
+
+    fn advance(&mut self, in_flight: f64, now: Duration) {
+        let interval = now.saturating_sub(self.last_event);
+        self.seconds_in_flight += in_flight * interval.as_secs_f64();
+        self.last_event = now;
     }
 
     /// Returns how long a new delivery can be expected to take.
@@ -139,9 +149,8 @@ impl Sampler {
 
     /// Counts the end of a delivery for the pace.
     pub fn count(&mut self, ending: Ending) {
-        let interval = ending.now.saturating_sub(self.last_end);
-        let seconds = f64::from(ending.in_flight) * interval.as_secs_f64();
-        self.last_end = ending.now;
+        self.advance(f64::from(ending.in_flight), ending.now);
+        let seconds = std::mem::take(&mut self.seconds_in_flight);
 
         self.recent_pace.add(seconds, 1.0 - RESULT_WEIGHT);
         if self.tally.count > 0 {

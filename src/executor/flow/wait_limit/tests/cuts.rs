@@ -126,23 +126,46 @@ fn path_is_cut_without_guests_if_it_waits_for_over_a_fifth_of_its_timeout() {
 }
 
 #[test]
-fn path_that_is_on_time_is_cut_only_if_its_latency_rises_by_half_again() {
-    let is_cut = |highest_when_suspected| {
-        let mut limit = Path::suspected().limit;
+fn path_that_is_on_time_is_cut_only_for_ten_seconds_after_its_latency_has_risen_again() {
+    let is_cut = |slow_successes, since: u64| {
+        let mut limit = Path::new(Queue::Proven).limit;
         limit.timeout = TIMEOUT;
-        limit.highest_latency = millis(6_000);
-        limit.highest_when_suspected = Some(millis(highest_when_suspected));
+        for _ in 0..24 {
+            limit.on_start(0, Duration::ZERO);
+        }
+
+        limit.rise.compare_with(millis(2_000));
+        for _ in 0..slow_successes {
+            limit.look_for_queue(ending(4_000, SLOTS, 10_000));
+        }
 
         let on_time = Ending {
             is_late: false,
-            ..ending(4_000, SLOTS, 10_000)
+            ..ending(4_000, SLOTS, 10_000 + since)
         };
         limit.adjust(sample(4_000), on_time);
         limit.size(on_time.now).is_some()
     };
 
-    assert!(is_cut(3_999));
-    assert!(!is_cut(4_000));
+    assert!(is_cut(3, 9_999));
+    assert!(!is_cut(3, 10_000));
+    assert!(!is_cut(2, 0));
+}
+
+#[test]
+fn first_cut_of_a_burst_must_lower_the_latency_by_a_fifth_unless_there_are_rivals() {
+    let is_kept = |latency, has_rivals| {
+        let mut path = Path::new(Queue::Proven);
+        path.has_rivals = has_rivals;
+        assert_eq!(path.round(3_000, &[2_750]), Some(10));
+
+        path.limit.record(ending(3_000, SLOTS, path.now), false);
+        path.round(latency, &[]).is_some()
+    };
+
+    assert!(is_kept(2_399, false));
+    assert!(!is_kept(2_401, false));
+    assert!(is_kept(3_000, true));
 }
 
 #[test]

@@ -149,7 +149,9 @@ fn sample_has_12_to_32_results_and_spans_a_second_and_a_round_trip() {
     let size = |latencies: &[u64], interval| {
         let mut now = 100_000;
         let mut sampler = Sampler::new(millis(now));
-        sampler.on_start(Duration::ZERO);
+        sampler.on_start(0, millis(now));
+        now += 10_000;
+        sampler.on_start(0, millis(now));
 
         let sizes =
             [(); 20].map(|()| first_sample(&mut sampler, latencies, 1, interval, &mut now).1);
@@ -169,7 +171,7 @@ fn sample_includes_the_deliveries_in_flight_up_to_the_slowest_result() {
         let mut sampler = Sampler::new(millis(now));
         sampler.record(ending(slowest, SLOTS, now), false);
 
-        sampler.on_start(millis(now));
+        sampler.on_start(0, millis(now));
         let (sample, _) = first_sample(&mut sampler, &[50], SLOTS, 50, &mut now);
         assert_eq!(sample.mean_of_returned.as_secs_f32(), 0.05);
         sample.mean.as_secs_f32()
@@ -177,4 +179,15 @@ fn sample_includes_the_deliveries_in_flight_up_to_the_slowest_result() {
 
     assert_eq!(mean(5_000), 2.52);
     assert_eq!(mean(1_000), 1.0);
+}
+
+#[test]
+fn time_without_deliveries_does_not_count_for_the_pace() {
+    let mut sampler = Sampler::new(Duration::ZERO);
+    for others in 0..4 {
+        sampler.on_start(others, millis(20_000));
+    }
+
+    sampler.count(ending(500, 4, 20_500));
+    assert_eq!(sampler.latency_at_recent_pace(), millis(2_000));
 }

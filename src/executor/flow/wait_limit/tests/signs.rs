@@ -9,7 +9,7 @@ fn successes_until_queue(size: u32, interval: u64) -> Option<u64> {
     (1..=u64::from(size)).find(|count| {
         let now = 200 + count * interval;
         let shows_queue = onset.shows_queue(ending(now, size, now));
-        onset.on_start(millis(now));
+        onset.on_start(size as usize, millis(now));
         shows_queue
     })
 }
@@ -25,7 +25,7 @@ fn overtakers_until_queue(size: u32, later_starts: u32, took: u64) -> Option<u32
     let mut onset = Onset::new(size, Duration::ZERO);
     onset.shows_queue(ending(2_000, size, 2_000));
     for _ in 0..later_starts {
-        onset.on_start(millis(2_000));
+        onset.on_start(size as usize, millis(2_000));
     }
 
     (1..=later_starts).find(|_| onset.shows_queue(ending(took, size, 2_000 + took)))
@@ -39,6 +39,29 @@ fn burst_of_16_shows_a_queue_if_up_to_128_later_deliveries_are_much_quicker() {
 
     assert_eq!(overtakers_until_queue(SLOTS, 128, 200), Some(14));
     assert_eq!(overtakers_until_queue(SLOTS, 129, 200), None);
+}
+
+#[test]
+fn deliveries_that_start_after_three_quarters_of_a_burst_have_ended_or_that_fail_are_not_compared()
+{
+    let shows_queue = |others, do_they_fail| {
+        let mut onset = Onset::new(20, Duration::ZERO);
+        for in_flight in (6..=20).rev() {
+            onset.shows_queue(ending(100, in_flight, 100));
+        }
+
+        for _ in 0..40 {
+            onset.on_start(others, millis(10_000));
+            if do_they_fail {
+                onset.on_error(ending(5, 6, 10_005));
+            }
+        }
+        onset.shows_queue(ending(3_000, 6, 13_001))
+    };
+
+    assert!(shows_queue(5, false));
+    assert!(!shows_queue(4, false));
+    assert!(!shows_queue(5, true));
 }
 
 /// Returns how many of these latencies, in turn, show a rise after `first` deliveries that have taken a second.
