@@ -28,7 +28,7 @@ class Goal(Enum):
 
     ON_TIME = "at most 1 s late"
     MOSTLY_ON_TIME = "nine in ten at most 1 s late"
-    ANSWERED = "nine in ten answered within 2 s"
+    ANSWERED = "nine in ten answered within 2 s, plus the length of one job"
     STARTED = "at most 60 s late"
     CAPACITY = "90 % of the capacity, once it is known"
     SPARED = "at most 10 requests a second, and caught up within 20 s"

@@ -77,7 +77,7 @@ def count_timeouts(tasks: list[list[Request]]) -> int:
 
 
 def judge_answers(load: Load, tasks: list[list[Request]]) -> Verdict:
-    """Includes the time that a request spends in the receiver's queue, except for the length of one other job."""
+    """Includes the time that a request spends in the receiver's queue."""
     waits = []
     for number, task in enumerate(tasks):
         ended = min((request.ended for request in task if request.status == 200), default=float("inf"))

@@ -76,7 +76,8 @@ def start(directory: Path, cases: list[Case]) -> Iterator[Origins]:
         proxy = next(ports)
         behaviours = {next(ports): behaviour for behaviour in backends_of(case)}
         for backend, behaviour in behaviours.items():
-            backends.append({"port": int(backend), "http2": server.is_http2 and not server.is_nginx} | asdict(behaviour))
+            is_http2 = server.is_http2 and not server.is_nginx
+            backends.append({"port": int(backend), "http2": is_http2} | asdict(behaviour))
 
         proxies.append(nginx_server(case, proxy, list(behaviours)))
         urls[case.name] = (

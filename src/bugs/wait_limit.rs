@@ -47,13 +47,13 @@ macro_rules! with_wait_limit_bugs {
         BurstShowsNoQueue = "burst-shows-no-queue",
         /// Seeded bug: a queue that builds up gradually is not noticed without other paths.
         RisingLatencyIgnored = "rising-latency-ignored",
-        /// Seeded bug: a backlog keeps its concurrency although its own requests come close to their timeout in a queue.
+        /// Seeded bug: a backlog keeps its concurrency although a queue brings its requests close to their timeout.
         BacklogTimesOutInQueue = "backlog-times-out-in-queue",
         /// Seeded bug: the first cut of a burst counts as useless because the queue was still filling.
         FillingQueueEndsWaitLimit = "filling-queue-ends-wait-limit",
         /// Seeded bug: a limit does not grow although other paths no longer wait.
         QuickGuestsIgnored = "quick-guests-ignored",
-        /// Seeded bug: the slow jobs of another path are taken for waits although it has always had them.
+        /// Seeded bug: the slow jobs of another path are taken for waits, whatever its past and the backlog show.
         UsualLatencyUnknown = "usual-latency-unknown",
         /// Seeded bug: a backlog is first cut only after a whole round trip through its receiver's queue.
         FirstCutAwaitsSample = "first-cut-awaits-sample",

@@ -341,3 +341,16 @@ pub fn check_quick_tasks_before_slow_ones(case: &mut Case) -> Verdict {
 
     run_at_full_speed(case, &[mailing, quick], 1).map(drop)
 }
+
+/// Three orders in ten take two seconds by themselves, which looks like the queue of one backend.
+pub fn check_orders_that_are_sometimes_slow(case: &mut Case) -> Verdict {
+    let [mailing, orders] = streams(case, 16, 500);
+    let orders = Stream {
+        period: mailing.period.start..3 * MINUTE,
+        interval: 530,
+        latency: Latency::Mixed(2 * SECOND),
+        capacity: None,
+        ..orders
+    };
+    run_at_full_speed(case, &[mailing, orders], 1).map(drop)
+}

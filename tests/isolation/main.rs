@@ -1332,3 +1332,8 @@ fn long_queue_is_noticed_on_a_path_that_has_been_used_before() {
 fn quick_tasks_before_slow_ones_are_not_taken_for_a_long_queue() {
     check_seeds(3, long_queue::check_quick_tasks_before_slow_ones);
 }
+
+#[test]
+fn orders_that_are_sometimes_slow_do_not_leave_workers_idle() {
+    check_seeds(3, long_queue::check_orders_that_are_sometimes_slow);
+}

@@ -60,7 +60,7 @@ pub fn check_timeouts(case: &mut Case) -> Verdict {
 
 /// The weak backend holds only its share of the requests, but each of them waits for seconds.
 pub fn check_least_connections(case: &mut Case) -> Verdict {
-    let backends: &[u64] = case.pick(&[&[8, 4, 1][..], &[8, 8, 1]]);
+    let backends: &[u64] = case.pick(&[&[8, 4, 1][..], &[8, 8, 2]]);
     let mut streams = streams(case, backends);
     streams[0].capacity = Some(Capacity::LeastBusyBackends(backends));
     streams[0].batch = backends.iter().sum::<u64>() * MAILING_TIME / LATENCY;

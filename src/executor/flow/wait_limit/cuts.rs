@@ -23,10 +23,10 @@ const CUT_MAX: f64 = 0.86;
 const QUICK_SIZE_MIN: u32 = 2;
 /// The delay of a guest is not believed to leave less than this for the backlog's jobs.
 const JOB_LENGTH_MIN: Duration = Duration::from_millis(150);
-/// Nor less than this share of the backlog's latency at times when no guest had to wait.
-const JOB_SHARE_MIN: f64 = 0.4;
-/// A sample with this many timeouts may have met a queue that other nodes keep full.
-const FREQUENT_TIMEOUTS: u32 = 3;
+/// A guest's wait is believed up to this multiple of what the backlog's equally slow requests add to its latency.
+const CONFIRMED_WAIT_FACTOR: u32 = 3;
+/// A limit that exists is cut by at most this share for the path's own sake, unless requests time out.
+const FURTHER_CUT_MAX: f64 = 0.5;
 
 impl WaitLimit {
     /// Makes a first cut from the pace of the latest successes. A sample would take a whole round trip through
@@ -73,11 +73,15 @@ impl WaitLimit {
     pub(super) fn adjust(&mut self, sample: Sample, ending: Ending) {
         let waits = self.guests.take_waits(ending.now);
         self.round_trip = sample.mean_of_returned;
+
+        // A queue that has outgrown the timeout shows no other sign, but its last successes were close to that.
+        if sample.are_timeouts_frequent && self.highest_latency > self.timeout / 2 {
+            self.queue = self.queue.max(Queue::Suspected);
+        }
         if self.queue == Queue::Unseen || !self.judge_last_cut(sample, ending) {
             return;
         }
 
-        self.unhindered_latency = self.unhindered_latency.min(sample.upper_bound(2.0));
         let guest_wait = self.wait_of_guests(sample, waits);
 
         let is_paused = !self.pause.allows_cut(sample.mean, ending.now);
@@ -93,17 +97,18 @@ impl WaitLimit {
         if self.limit.take_if(has_ended).is_some() && is_paused {
             self.queue = Queue::Suspected;
         }
+
+        let has_waited = waits
+            .long_delay
+            .is_some_and(|delay| self.confirmed_wait(delay) > WAIT_TARGET);
         let Some(limit) = &mut self.limit else {
             return;
         };
 
-        if waits.is_queue_empty {
-            self.unhindered_latency = sample.mean;
-        }
         limit.update_own_latency(sample, guest_wait, waits.is_queue_empty);
 
         // During a pause, the delays of the guests are probably their own.
-        let restraint = match (waits.was_long && !is_paused, waits.are_noticeable) {
+        let restraint = match (has_waited && !is_paused, waits.are_noticeable) {
             (false, _) => Restraint::None,
             (true, false) => Restraint::SmallSteps,
             (true, true) => Restraint::Hold,
@@ -114,14 +119,22 @@ impl WaitLimit {
     }
 
     /// Returns how much of a sample's mean latency its guests put down to a queue.
-    fn wait_of_guests(&self, sample: Sample, waits: Waits) -> Duration {
-        let unhindered_share = self.unhindered_latency.mul_f64(JOB_SHARE_MIN);
-        let job_length = JOB_LENGTH_MIN
-            .max(self.lowest_latency)
-            .max(unhindered_share);
-
+    pub(super) fn wait_of_guests(&self, sample: Sample, waits: Waits) -> Duration {
+        let job_length = JOB_LENGTH_MIN.max(self.lowest_latency);
         let wait = waits.in_queue_of(sample, self.lowest_latency, job_length);
-        wait.min(self.highest_latency)
+
+        let common_delay = sample.fastest.saturating_sub(self.lowest_latency);
+        wait.min(common_delay.max(self.confirmed_wait(waits.longest_delay)))
+    }
+
+    /// Returns the longest mean wait that a guest's delay can stand for. The guest may have been slow by itself,
+    /// but if it has waited, so have many of the backlog's requests.
+    fn confirmed_wait(&self, delay: Duration) -> Duration {
+        if bugs::on(Bug::UsualLatencyUnknown) {
+            return Duration::MAX;
+        }
+
+        CONFIRMED_WAIT_FACTOR * self.sampler.mean_due_to_results_from(delay)
     }
 
     /// Cuts the limit if the guests or the path itself wait for too long, and returns whether it has.
@@ -135,18 +148,14 @@ impl WaitLimit {
         let Ending { in_flight, now, .. } = ending;
         let size = in_flight.min(self.cut_size(now).unwrap_or(u32::MAX));
 
-        // The first sample under a limit shows what the jobs take, unless the queue has not drained yet.
-        let own_latency = match &self.limit {
-            Some(Limit {
-                own_latency: Some(latency),
-                ..
-            }) => *latency,
-            Some(_) if sample.timeouts == 0 => sample.mean,
-            _ => self.lowest_latency,
-        };
-        let own_wait = sample.mean.saturating_sub(own_latency);
-        if own_wait > guest_wait && self.is_close_to_timeout(own_wait) && !waits.is_queue_empty {
-            return self.cut(size, sample.mean, own_wait, now);
+        let own_wait = self.own_wait(sample, waits);
+        if own_wait > guest_wait && self.is_close_to_timeout(own_wait) {
+            // The jobs may have become slower instead, and a trial at a tiny size would take long.
+            let mut wait = own_wait;
+            if self.limit.is_some() && sample.timeouts == 0 {
+                wait = wait.min(WAIT_TARGET + sample.mean.mul_f64(FURTHER_CUT_MAX));
+            }
+            return self.cut(size, sample.mean, wait, now);
         }
 
         let has_waited = guest_wait.max(waits.longest_delay) > WAIT_MAX;
@@ -157,6 +166,27 @@ impl WaitLimit {
             limit.lower_own_latency(sample.mean.saturating_sub(guest_wait));
         }
         true
+    }
+
+    /// Returns how long the path's own requests seem to wait in a queue.
+    fn own_wait(&self, sample: Sample, waits: Waits) -> Duration {
+        let own_latency = match &self.limit {
+            None => Some(self.lowest_latency),
+            Some(limit) if sample.timeouts > 0 => limit.own_latency.or(Some(self.lowest_latency)),
+            // The first sample under a limit shows what the jobs take.
+            Some(limit) => limit.own_latency,
+        };
+        let wait = sample
+            .mean
+            .saturating_sub(own_latency.unwrap_or(sample.mean));
+
+        // A queue that delays even the quickest of them would not spare a guest.
+        let is_common = sample.fastest.saturating_sub(self.lowest_latency) > WAIT_MAX;
+        let has_spared_guests = self.limit.is_some() && is_common && waits.were_all_quick();
+        if waits.is_queue_empty || (has_spared_guests && sample.timeouts == 0) {
+            return Duration::ZERO;
+        }
+        wait
     }
 
     /// Judges the latest cut if it is on trial. Returns whether the sample may be used for a further change.
@@ -174,7 +204,7 @@ impl WaitLimit {
         }
 
         let is_proven = self.queue == Queue::Proven;
-        let (latency, size_before) = match limit.judge(sample, is_proven) {
+        let (latency, size_before) = match limit.judge(sample, is_proven && ending.has_rivals) {
             Outcome::Accepted => return true,
             Outcome::Unclear => return false,
             Outcome::Proven => {
@@ -201,7 +231,7 @@ impl WaitLimit {
         if !is_proven || bugs::on(Bug::SmallCutEndsWaitLimit) {
             self.limit = None;
         }
-        if !is_proven && sample.timeouts < FREQUENT_TIMEOUTS {
+        if !is_proven {
             self.queue = Queue::Unseen;
             self.rise.compare_with(self.highest_latency);
         }

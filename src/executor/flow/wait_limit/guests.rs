@@ -88,14 +88,19 @@ pub(super) struct Waits {
     pub is_queue_empty: bool,
     /// Whether their mean delay is too long for a limit to grow.
     pub are_noticeable: bool,
-    /// Whether a guest has lately been delayed by more than [`WAIT_MAX`].
-    pub was_long: bool,
+    /// The latest delay of more than [`WAIT_MAX`], if that is recent.
+    pub long_delay: Option<Duration>,
 }
 
 impl Waits {
     fn delay(self) -> Duration {
         self.longest_delay
             .min(self.mean_delay.mul_f64(DELAY_FACTOR_MAX))
+    }
+
+    /// Returns whether there have been guests, none of which took long.
+    pub fn were_all_quick(self) -> bool {
+        !self.longest_latency.is_zero() && self.longest_latency <= WAIT_MAX
     }
 
     /// Returns how much of a sample's mean latency they put down to a queue. The backlog's fastest success took
@@ -135,7 +140,8 @@ pub(super) struct Guests {
     settled_at: Option<Duration>,
     /// The number of guests since then.
     count: u32,
-    /// Until when a long delay restrains growth.
+    /// The latest long delay, and until when it restrains growth.
+    long_delay: Duration,
     long_delay_until: Duration,
     waits: Waits,
 }
@@ -170,6 +176,7 @@ impl Guests {
         }
 
         if delay > WAIT_MAX {
+            self.long_delay = delay;
             self.long_delay_until = self.last_end + LONG_DELAY_COUNTS_FOR;
         }
         self.count = self.count.saturating_add(1);
@@ -198,7 +205,7 @@ impl Guests {
         self.waits.mean_delay = waits.mean_delay;
 
         waits.are_noticeable = waits.mean_delay > NOTICEABLE_DELAY;
-        waits.was_long = now < self.long_delay_until;
+        waits.long_delay = (now < self.long_delay_until).then_some(self.long_delay);
         waits
     }
 }

@@ -6,16 +6,20 @@ use super::sample::Sample;
 use super::{Ending, WAIT_TARGET};
 use crate::bugs::{self, Bug};
 
-/// Cuts have helped if the latency falls by this share of what was expected. Other nodes may not have cut yet.
-const EFFECT_MIN: f64 = 0.35;
+/// Cuts have helped if the latency falls by this share of what was expected, or less if rivals may yet cut too.
+const EFFECT_MIN: f64 = 0.5;
+const EFFECT_MIN_WITH_RIVALS: f64 = 0.35;
 /// They prove that there is a queue if it falls to this share of what it was.
 const PROVEN_LATENCY_SHARE: f64 = 0.6;
 /// They count as useless only once they have taken this share together, and this many samples have shown no effect.
 const TELLING_CUT: f64 = 0.4;
 const TELLING_SAMPLES: u32 = 2;
-/// Unless a queue has been proven, one sample is enough if its latency is clearly above this share of what it was.
+/// This many samples with frequent timeouts do not make them useless yet.
+const DRAINING_SAMPLES: u32 = 3;
+/// Unless rivals may yet cut too, one sample is enough if its latency is clearly above this share of what it was.
 const UNCHANGED_LATENCY_SHARE: f64 = 0.9;
-/// A first cut that is not on trial must lower the latency to this share of what the deliveries in flight take.
+/// A first cut to half or less that is not on trial must lower the latency to this share of what the deliveries in
+/// flight take.
 const FIRST_CUT_SHARE_MAX: f64 = 0.8;
 /// The latency without a queue is believed up to this multiple of the mean of the results that have returned.
 const RETURNED_FACTOR_MAX: f64 = 1.2;
@@ -132,11 +136,15 @@ impl Limit {
             return false;
         };
 
+        if self.is_for_burst || 2 * self.size > self.initial_size {
+            return false;
+        }
+
         let is_unchanged = sample.upper_bound(1.0) >= (total / count).mul_f64(FIRST_CUT_SHARE_MAX);
         is_unchanged && sample.timeouts == 0 && !bugs::on(Bug::UselessWaitLimitKept)
     }
 
-    pub fn judge(&mut self, sample: Sample, is_queue_proven: bool) -> Outcome {
+    pub fn judge(&mut self, sample: Sample, may_rivals_follow: bool) -> Outcome {
         let Some(trial) = &mut self.trial else {
             return Outcome::Accepted;
         };
@@ -145,7 +153,13 @@ impl Limit {
 
         let removed = trial.size_before.saturating_sub(self.size);
         let share = f64::from(removed) / f64::from(trial.size_before);
-        let latency_max = trial.latency_before.mul_f64(1.0 - share * EFFECT_MIN);
+        let effect_min = if may_rivals_follow {
+            EFFECT_MIN_WITH_RIVALS
+        } else {
+            EFFECT_MIN
+        };
+
+        let latency_max = trial.latency_before.mul_f64(1.0 - share * effect_min);
         if sample.upper_bound(0.5) < latency_max || bugs::on(Bug::UselessWaitLimitKept) {
             self.trial = None;
             if sample.upper_bound(1.0) < trial.latency_before.mul_f64(PROVEN_LATENCY_SHARE) {
@@ -154,13 +168,17 @@ impl Limit {
             return Outcome::Accepted;
         }
 
+        // The receiver may still be working through the requests that have timed out.
+        if sample.are_timeouts_frequent && trial.samples <= DRAINING_SAMPLES {
+            return Outcome::Unclear;
+        }
         if share < TELLING_CUT && !trial.is_exhausted {
             return Outcome::Accepted;
         }
 
         let lowest = sample.mean.saturating_sub(sample.error);
         let is_unchanged = lowest >= trial.latency_before.mul_f64(UNCHANGED_LATENCY_SHARE);
-        if trial.samples < TELLING_SAMPLES && (is_queue_proven || !is_unchanged) {
+        if trial.samples < TELLING_SAMPLES && (may_rivals_follow || !is_unchanged) {
             return Outcome::Unclear;
         }
 

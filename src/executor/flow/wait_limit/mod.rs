@@ -100,15 +100,15 @@ pub(super) struct WaitLimit {
     highest_latency: Duration,
     /// Until when the latency counts as still rising.
     rising_until: Duration,
-    /// The mean latency at times when no guest had to wait, or zero.
-    unhindered_latency: Duration,
     /// The mean latency of the results in the latest sample, or the one that has led to a cut since.
     round_trip: Duration,
     /// The longest timeout of the deliveries that have succeeded.
     timeout: Duration,
     created_at: Duration,
     long_wait_until: Duration,
+    /// When the latest success ended, and how long it took.
     last_success: Duration,
+    last_latency: Duration,
     /// When a delivery last started although the limit was reached.
     last_pass: Duration,
 }
@@ -177,7 +177,10 @@ impl WaitLimit {
         if bugs::on(Bug::StuckRequestsFillWaitLimit) {
             return END_AFTER;
         }
-        STUCK_AFTER_MIN.max(STUCK_AFTER_ROUNDS * self.round_trip)
+
+        // The jobs may have become much slower since the latest sample.
+        let round_trip = self.round_trip.max(self.last_latency);
+        STUCK_AFTER_MIN.max(STUCK_AFTER_ROUNDS * round_trip)
     }
 
     fn periods_without_success(&self, now: Duration) -> u32 {
@@ -204,6 +207,7 @@ impl WaitLimit {
             self.round_trip = ending.took;
         }
         self.last_success = ending.now;
+        self.last_latency = ending.took;
         self.timeout = self.timeout.max(timeout);
         self.lowest_latency = self.lowest_latency.min(ending.took);
         self.highest_latency = self.highest_latency.max(ending.took);

@@ -4,6 +4,7 @@
 //! number in flight divided by the rate at which they end is the mean latency too (Little's law), and includes
 //! them. A sample takes the higher of the two.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::Ending;
@@ -17,6 +18,10 @@ const ERROR_SHARE: f64 = 0.15;
 const ERROR_MARGIN: Duration = Duration::from_millis(30);
 /// It spans a round trip, and at least this time.
 const LENGTH_MIN: Duration = Duration::from_secs(1);
+/// Timeouts are frequent from this many among the last 128 results. Slow jobs time out in shorter waves.
+const FREQUENT_TIMEOUTS: u32 = 28;
+/// The latencies of this many results are kept, across samples.
+const REMEMBERED_RESULTS: usize = 64;
 /// The mean according to the pace is the less exact one, so it counts with this factor.
 const PACE_FACTOR: f64 = 0.9;
 /// The weight of a sample in the usual variance, and of a result in the recent pace.
@@ -32,6 +37,7 @@ pub(super) struct Sample {
     pub error: Duration,
     pub fastest: Duration,
     pub timeouts: u32,
+    pub are_timeouts_frequent: bool,
 }
 
 impl Sample {
@@ -113,6 +119,10 @@ pub(super) struct Sampler {
     /// A few results often lack the slow ones, and their own variance then understates their error.
     usual_variance: f64,
     recent_pace: Pace,
+    /// The latencies of the latest successes and timeouts, whatever the limit was.
+    latest: VecDeque<Duration>,
+    /// One bit for each of the last 128 results, which is set for a timeout.
+    latest_timeouts: u128,
     /// The slowest success or timeout.
     longest: Duration,
 }
@@ -147,6 +157,12 @@ impl Sampler {
         Duration::from_secs_f64(self.recent_pace.latency())
     }
 
+    /// Returns how much the latest results that took at least this long add to the mean of all the latest.
+    pub fn mean_due_to_results_from(&self, latency: Duration) -> Duration {
+        let slow = self.latest.iter().filter(|took| **took >= latency);
+        slow.sum::<Duration>() / self.latest.len().max(1) as u32
+    }
+
     /// Counts the end of a delivery for the pace.
     pub fn count(&mut self, ending: Ending) {
         self.advance(f64::from(ending.in_flight), ending.now);
@@ -162,6 +178,11 @@ impl Sampler {
     pub fn record(&mut self, ending: Ending, has_timed_out: bool) -> Option<Sample> {
         self.count(ending);
         self.longest = self.longest.max(ending.took);
+        if self.latest.len() == REMEMBERED_RESULTS {
+            self.latest.pop_front();
+        }
+        self.latest.push_back(ending.took);
+        self.latest_timeouts = self.latest_timeouts << 1 | u128::from(has_timed_out);
 
         let since = self.since.filter(|since| ending.started() >= *since)?;
         self.tally.add(ending.took, has_timed_out);
@@ -182,6 +203,8 @@ impl Sampler {
             error: Duration::from_secs_f64((variance / f64::from(tally.count)).sqrt()),
             fastest: tally.fastest,
             timeouts: tally.timeouts,
+            are_timeouts_frequent: tally.timeouts > 0
+                && self.latest_timeouts.count_ones() >= FREQUENT_TIMEOUTS,
         })
     }
 

@@ -62,6 +62,9 @@ impl Path {
             has_rivals: self.has_rivals,
             ..ending(took, in_flight, self.now)
         };
+        self.limit.sampler = Sampler::default();
+        self.limit.sampler.record(ending, false);
+
         self.limit.adjust(sample, ending);
         self.size()
     }
@@ -205,34 +208,107 @@ fn delay_that_the_quickest_requests_do_not_share_is_believed_within_limits() {
 }
 
 #[test]
-fn such_a_delay_leaves_150_milliseconds_and_40_percent_of_the_latency_without_a_queue() {
-    let size_after = |unhindered| {
-        let mut path = Path::suspected();
-        path.limit.lowest_latency = Duration::ZERO;
-        path.limit.unhindered_latency = millis(unhindered);
+fn such_a_delay_leaves_150_milliseconds_and_needs_similar_latencies_among_the_last_64_results() {
+    let wait = |mean, results: &[(usize, u64)]| {
+        let mut limit = Path::suspected().limit;
+        limit.lowest_latency = Duration::ZERO;
+        limit.on_start(0, Duration::ZERO);
+        for (started, delay) in [(1, 1), (2, 1), (3, 1), (4, 4_000)] {
+            limit.guests.record(Some(guest(started, delay)));
+        }
+
+        limit.sampler = Sampler::default();
+        for (count, took) in results {
+            for _ in 0..*count {
+                limit.sampler.record(ending(*took, SLOTS, 10_000), false);
+            }
+        }
 
         let sample = Sample {
             fastest: Duration::ZERO,
-            ..sample(1_000)
+            ..sample(mean)
         };
-        path.complete(sample, &[0, 0, 0, 2_350])
+        let waits = limit.guests.take_waits(Duration::ZERO);
+        (limit.wait_of_guests(sample, waits).as_secs_f64() * 1_000.0).round()
     };
 
-    assert_eq!(size_after(0), Some(23));
-    assert_eq!(size_after(1_000), Some(37));
+    assert_eq!(wait(1_400, &[(64, 4_000)]), 1_250.0);
+    assert_eq!(wait(1_400, &[(4, 4_000), (60, 100)]), 750.0);
+    assert_eq!(wait(1_400, &[(4, 3_999), (60, 100)]), 0.0);
+    assert_eq!(wait(1_400, &[(4, 4_000), (64, 100)]), 0.0);
 }
 
 #[test]
-fn cut_must_have_35_percent_of_its_expected_effect_within_two_samples() {
+fn slower_jobs_cut_a_limit_by_at_most_half_and_not_beside_quick_guests() {
+    let size_after = |waits: &[u64]| {
+        let mut path = Path::limited();
+        path.limit.timeout = TIMEOUT;
+        path.round(3_000, waits)
+    };
+
+    assert_eq!(size_after(&[]), Some(5));
+    assert_eq!(size_after(&[500]), Some(9));
+    assert_eq!(size_after(&[501]), Some(5));
+}
+
+#[test]
+fn slower_jobs_are_not_taken_for_stuck_ones_again() {
+    let mut path = Path::limited();
+    path.now += 3_000;
+    let success = ending(3_000, 9, path.now);
+    path.limit.on_success(success, LONG_TIMEOUT, None);
+
+    let sizes = [5_999, 6_000].map(|silence| path.limit.size(millis(path.now + silence)));
+    assert_eq!(sizes, [9, 18].map(Some));
+}
+
+#[test]
+fn cut_must_have_half_of_its_expected_effect_within_two_samples() {
     let sizes_after = |latency| {
         let mut path = Path::suspected();
         assert_eq!(path.round(2_000, &[1_250]), Some(28));
         [(); 2].map(|()| path.round(latency, &[]))
     };
 
-    assert_eq!(sizes_after(1_649), [Some(28), Some(28)]);
-    assert_eq!(sizes_after(1_651), [Some(28), None]);
+    assert_eq!(sizes_after(1_499), [Some(28), Some(28)]);
+    assert_eq!(sizes_after(1_501), [Some(28), None]);
     assert_eq!(sizes_after(1_800), [None, None]);
+}
+
+#[test]
+fn cut_beside_rivals_must_have_35_percent_of_its_expected_effect() {
+    let size_after = |latency| {
+        let mut path = Path::limited();
+        path.has_rivals = true;
+        path.limit.limit.as_mut().unwrap().size = 40;
+
+        assert_eq!(path.round(2_000, &[1_250]), Some(20));
+        path.round(latency, &[]);
+        path.round(latency, &[])
+    };
+
+    assert_eq!(size_after(1_649), Some(20));
+    assert_eq!(size_after(1_651), Some(40));
+}
+
+#[test]
+fn frequent_timeouts_cut_a_path_whose_successes_have_taken_half_of_the_timeout() {
+    let sizes = |highest| {
+        let mut path = Path::new(Queue::Unseen);
+        path.limit.timeout = TIMEOUT;
+        path.limit.highest_latency = millis(highest);
+
+        let timeouts = Sample {
+            timeouts: 6,
+            are_timeouts_frequent: true,
+            ..sample(5_000)
+        };
+        [(); 5].map(|()| path.complete(timeouts, &[]))
+    };
+
+    // The cut is undone if the timeouts outlast three samples.
+    assert_eq!(sizes(5_001), [Some(8), Some(8), Some(8), Some(8), None]);
+    assert_eq!(sizes(5_000), [None; 5]);
 }
 
 #[test]
@@ -281,7 +357,7 @@ fn useless_cut_beside_rivals_only_doubles_the_limit_for_four_round_trips() {
     };
 
     assert_eq!(undo(true), ([3, 3, 6], 4));
-    assert_eq!(undo(false), ([3, 3, 9], 32));
+    assert_eq!(undo(false), ([3, 9, 11], 31));
 }
 
 #[test]
@@ -344,24 +420,36 @@ fn limit_grows_again_after_five_guests_with_a_mean_delay_below_100_milliseconds(
         path.round(900, waits)
     };
 
-    assert_eq!(size_after(&[99; 5]), Some(10));
+    assert_eq!(size_after(&[99; 5]), Some(11));
     assert_eq!(size_after(&[101; 5]), Some(9));
     assert_eq!(size_after(&[99; 4]), Some(9));
 }
 
 #[test]
-fn long_delay_restrains_growth_for_ten_seconds() {
-    let mut path = Path::limited();
-    path.limit.limit.as_mut().unwrap().size = 40;
+fn long_delay_that_the_path_confirms_restrains_growth_for_ten_seconds() {
+    let step = |slow_result, delays: &[u64], since: u64| {
+        let mut limit = Path::limited().limit;
+        limit.limit.as_mut().unwrap().size = 40;
+        limit.on_start(0, Duration::ZERO);
+        for (index, delay) in (0..).zip(delays) {
+            limit
+                .guests
+                .record(Some(guest(4_000 + 1_000 * index, *delay)));
+        }
+        limit.guests.take_waits(Duration::ZERO);
 
-    assert_eq!(path.round(200, &[501]), Some(40));
-    let delayed_at = path.now;
-    assert_eq!(path.round(200, &[1, 2]), Some(41));
-    assert_eq!(path.round(200, &[]), Some(42));
+        let end = ending(slow_result, 40, 4_501 + since);
+        limit.sampler = Sampler::default();
+        limit.sampler.record(end, false);
+        limit.adjust(sample(300), end);
+        limit.limit.unwrap().size - 40
+    };
 
-    path.now = delayed_at + 10_000 - 200;
-    path.limit.last_success = millis(path.now);
-    assert_eq!(path.round(200, &[]), Some(44));
+    assert_eq!(step(501, &[501], 9_999), 0);
+    assert_eq!(step(501, &[501, 0, 0], 9_999), 1);
+    assert_eq!(step(501, &[501], 10_000), 3);
+    assert_eq!(step(500, &[501], 0), 3);
+    assert_eq!(step(501, &[500], 0), 3);
 }
 
 #[test]

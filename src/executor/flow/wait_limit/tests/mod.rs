@@ -46,6 +46,7 @@ fn sample(mean: u64) -> Sample {
         error: Duration::ZERO,
         fastest: millis(mean),
         timeouts: 0,
+        are_timeouts_frequent: false,
     }
 }
 
@@ -190,4 +191,24 @@ fn time_without_deliveries_does_not_count_for_the_pace() {
 
     sampler.count(ending(500, 4, 20_500));
     assert_eq!(sampler.latency_at_recent_pace(), millis(2_000));
+}
+
+#[test]
+fn timeouts_are_frequent_from_28_of_the_last_128_results() {
+    let are_frequent = |timeouts: usize, successes: usize| {
+        let mut sampler = Sampler::default();
+        let result = ending(1_000, 1, 2_000);
+        for has_timed_out in [vec![true; timeouts], vec![false; successes]].concat() {
+            sampler.record(result, has_timed_out);
+        }
+
+        // The sample adds a timeout and eleven successes.
+        sampler.on_start(0, Duration::ZERO);
+        let sample = (0..12).find_map(|index| sampler.record(result, index == 0));
+        sample.unwrap().are_timeouts_frequent
+    };
+
+    assert!(are_frequent(27, 89));
+    assert!(!are_frequent(27, 90));
+    assert!(!are_frequent(26, 0));
 }
