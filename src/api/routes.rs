@@ -49,12 +49,9 @@ async fn middleware(
     let is_legacy = legacy::envelope::is_legacy_route(request.uri().path());
 
     let mut admitted = auth::authenticate(&api, &mut request).await;
-    if let Some(cluster) = first_level::awaited_by(&api, &request)
-        && admitted.is_ok()
-    {
+    if admitted.is_ok() && first_level::is_awaited_by(&api, &request) {
         // Boxing keeps this rare wait from enlarging the future of every request.
-        let learned = Box::pin(cluster.wait_for_level()).await;
-        admitted = learned.map_err(Problem::from).and(admitted);
+        admitted = Box::pin(first_level::wait(&api)).await.and(admitted);
     }
 
     let mut response = match admitted {
@@ -93,10 +90,10 @@ async fn admit_internal(
     mut request: Request,
     next: Next,
 ) -> Response {
-    if let Some(cluster) = first_level::awaited_by(&api, &request)
-        && let Err(error) = Box::pin(cluster.wait_for_level()).await
+    if first_level::is_awaited_by(&api, &request)
+        && let Err(problem) = Box::pin(first_level::wait(&api)).await
     {
-        return Problem::from(error).into_response();
+        return problem.into_response();
     }
 
     query_validation::validate(&queries, &mut request, next).await

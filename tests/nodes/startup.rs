@@ -5,8 +5,9 @@ use crate::support::cluster::Cluster;
 use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::node_process::Node;
 use crate::support::task_helpers::{metric, submit_all, submit_until_acked, task, wait_all_done};
-use crate::support::{now_ms, wait_for};
+use crate::support::{http_client, now_ms, wait_for};
 use std::fs;
+use std::io::Write;
 use std::path::Path;
 
 /// Returns the reason why a node is not ready, or `None` if it is ready or not listening yet.
@@ -256,4 +257,32 @@ fn tasks_submitted_during_the_first_election_get_the_current_defaults() {
         }
         cluster.nodes.iter_mut().for_each(Node::start);
     });
+}
+
+/// The node may join before the body arrives, and would not know the cluster's defaults yet.
+#[test]
+fn write_that_begins_before_the_node_has_joined_is_refused() {
+    let mut cluster = Cluster::new(1);
+    let mut second = Node::new(cluster.root(), 2);
+    second.args = vec!["--join".into(), cluster.nodes[0].peer.to_string()];
+    second.start();
+    wait_for("the second node to listen", || unready_reason(&second));
+
+    let body = task("early", now_ms() + 3_600_000, "http://127.0.0.1:1/").to_string();
+    let head = format!(
+        "POST /v1/tasks HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n",
+        body.len()
+    );
+    let mut stream = http_client::connect(second.http);
+    stream.write_all(head.as_bytes()).unwrap();
+
+    cluster.nodes[0].start();
+    second.wait_ready();
+
+    // The node has usually closed the connection by now.
+    let _ = stream.write_all(body.as_bytes());
+    let response = http_client::read(&mut stream).expect("a response");
+    let detail = response.problem(503);
+    assert!(detail.contains("has not joined"), "{detail}");
 }
