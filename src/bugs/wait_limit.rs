@@ -53,7 +53,7 @@ macro_rules! with_wait_limit_bugs {
         FillingQueueEndsWaitLimit = "filling-queue-ends-wait-limit",
         /// Seeded bug: a limit does not grow although other paths no longer wait.
         QuickGuestsIgnored = "quick-guests-ignored",
-        /// Seeded bug: the slow jobs of another path are taken for waits, whatever its past and the backlog show.
+        /// Seeded bug: the slow jobs of another path are taken for waits, whatever its past shows.
         UsualLatencyUnknown = "usual-latency-unknown",
         /// Seeded bug: a backlog is first cut only after a whole round trip through its receiver's queue.
         FirstCutAwaitsSample = "first-cut-awaits-sample",
@@ -61,6 +61,30 @@ macro_rules! with_wait_limit_bugs {
         HangsTakenForQueue = "hangs-taken-for-queue",
         /// Seeded bug: a queue is not suspected although paths that used to be quick wait in it.
         SlowGuestsShowNoQueue = "slow-guests-show-no-queue",
+        /// Seeded bug: each node of a cluster makes and judges its cuts by itself.
+        NodesCutAlone = "nodes-cut-alone",
+        /// Seeded bug: a node adopts the limit of another although the URL leads them to different receivers.
+        WaitLimitSharedAcrossReceivers = "wait-limit-shared-across-receivers",
+        /// Seeded bug: a sample ends before the deliveries at a load balancer's weakest backend have returned.
+        SampleLacksSlowBackend = "sample-lacks-slow-backend",
+        /// Seeded bug: a limit grows as cautiously after a useless cut as it does close to a queue.
+        WaitLimitRecoversSlowly = "wait-limit-recovers-slowly",
+        /// Seeded bug: a limit ends because the new connections to one backend of a load balancer have timed out.
+        WeakBackendTakenForAcceptQueue = "weak-backend-taken-for-accept-queue",
+        /// Seeded bug: a cut is judged by the deliveries of idle keys that have passed it and met the old queue.
+        PassesHideEffectOfCut = "passes-hide-effect-of-cut",
+        /// Seeded bug: a cut counts as useless although it was only too small to end the timeouts.
+        TimeoutsHideSmallCut = "timeouts-hide-small-cut",
+        /// Seeded bug: a limit keeps each periodic rise, even if that has only lengthened the queue.
+        ProbesLengthenQueue = "probes-lengthen-queue",
+        /// Seeded bug: a queue that has already outgrown the timeout is never suspected.
+        FrequentTimeoutsShowNoQueue = "frequent-timeouts-show-no-queue",
+        /// Seeded bug: another path's delay cuts a backlog none of whose requests has been that slow.
+        GuestDelayUnconfirmed = "guest-delay-unconfirmed",
+        /// Seeded bug: a quick path that is catching up is cut for its own wait in another path's queue.
+        QuickPathCutForOthersQueue = "quick-path-cut-for-others-queue",
+        /// Seeded bug: a limit takes a queue for the length of the jobs although many results are close to the timeout.
+        QueueCreepsUpToTimeout = "queue-creeps-up-to-timeout",
     } };
 }
 

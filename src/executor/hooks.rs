@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::prepare::{flow_of_attempt, flow_of_task};
 use super::{AttemptId, Executor};
-use crate::model::{Change, Fence, Seq, Spec, Task};
+use crate::model::{Change, CodecError, Fence, Seq, Spec, Task};
 use crate::raft::{
     AttemptRejection, DeliveryHold, ExecutorHooks, RemoteAttempt, RemoteOutcome, TargetProblem,
 };
@@ -136,6 +136,10 @@ impl ExecutorHooks for Executor {
         attempt: RemoteAttempt,
     ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>> {
         self.context.clone().attempt(attempt).boxed()
+    }
+
+    fn on_announcement(&self, message: &[u8]) -> Result<(), CodecError> {
+        self.context.follow(message)
     }
 
     fn load(&self) -> f64 {

@@ -41,6 +41,7 @@
 //! first byte on the wire, so each request carries a fencing token with which the receiver can
 //! reject stale attempts.
 
+mod announcements;
 mod attempt;
 mod context;
 mod core;
@@ -153,6 +154,7 @@ impl Executor {
                     () = reporter_inner.abandon.cancelled() => {}
                     () = reporter_inner.run_reporter() => {}
                     () = reporter_inner.run_sweeper() => {}
+                    () = reporter_inner.run_announcer() => {}
                 }
             }));
         store_handle(&context.reporter, reporter);

@@ -13,6 +13,12 @@ pub trait RemoteNodes: Send + Sync + 'static {
     fn has_peers(&self) -> bool {
         self.cluster_view().live.len() > 1
     }
+    /// Passes a message to [`ExecutorHooks::on_announcement`] on the other nodes that can be reached.
+    ///
+    /// [`ExecutorHooks::on_announcement`]: crate::raft::ExecutorHooks::on_announcement
+    fn announce(&self, _message: Vec<u8>) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
     /// Asks `node` to execute an attempt that this node has started.
     fn execute_remote(
         &self,

@@ -66,6 +66,15 @@ impl RemoteNodes for RemoteNodesAdapter {
     fn has_peers(&self) -> bool {
         self.0.upgrade().is_some_and(|cluster| cluster.has_peers())
     }
+    fn announce(&self, message: Vec<u8>) -> BoxFuture<'static, ()> {
+        let cluster = self.0.upgrade();
+        async move {
+            if let Some(cluster) = cluster {
+                cluster.announce(message).await;
+            }
+        }
+        .boxed()
+    }
     fn execute_remote(
         &self,
         node: NodeId,

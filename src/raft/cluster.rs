@@ -267,6 +267,11 @@ impl Cluster {
         self.0.peers.has_peers()
     }
 
+    /// Passes a message to the executors of the other live nodes.
+    pub(crate) async fn announce(&self, message: Vec<u8>) {
+        self.0.forward.announce(message).await;
+    }
+
     /// Asks `node` to deliver a task attempt on behalf of this node, which owns the task's shard
     /// and has already started the attempt.
     pub async fn remote_attempt(&self, node: NodeId, attempt: RemoteAttempt) -> RemoteResult {

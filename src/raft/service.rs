@@ -187,6 +187,10 @@ impl RpcService {
                 encode_response(&forward.local_delivery_problems(&decode(body)?))
             }
             kind::DELIVERY_HOLDS => encode_response(&forward.local_delivery_holds(&decode(body)?)),
+            kind::ANNOUNCEMENT => {
+                let message: Vec<u8> = decode(body)?;
+                encode_response(&self.executor.on_announcement(&message)?)
+            }
             kind::FEED => encode_response(&forward.read_local_feed(decode(body)?).await),
             kind::ADMIN_COMMAND => encode_result(members.execute(decode(body)?).await),
             kind::DRAIN => encode_result(members.drain_local(decode(body)?).await),

@@ -48,4 +48,5 @@ kinds! {
     QUERY = 35 Work,
     DELIVERY_PROBLEMS = 36 Forward,
     DELIVERY_HOLDS = 37 Forward,
+    ANNOUNCEMENT = 38 Forward,
 }

@@ -22,6 +22,7 @@ use crate::workload::{KeyPolicy, PER_TARGET, Stream, Workload};
 /// The wall-clock time at which every run starts.
 const START: Time = Time(1_000_000_000_000);
 const COMMIT_DELAY: Duration = Duration::from_millis(20);
+const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(5);
 const EVENTS_PER_ENTRY: usize = 1_024;
 
 /// What became of one task.
@@ -82,7 +83,8 @@ impl Clock for SimulatedClock {
     }
 }
 
-struct Peers(Weak<Vec<Executor>>);
+/// All executors, and the one that uses this value.
+struct Peers(Weak<Vec<Executor>>, NodeId);
 
 impl RemoteNodes for Peers {
     fn cluster_view(&self) -> LiveNodes {
@@ -100,6 +102,20 @@ impl RemoteNodes for Peers {
 
     fn has_peers(&self) -> bool {
         self.0.upgrade().is_some_and(|all| all.len() > 1)
+    }
+
+    fn announce(&self, message: Vec<u8>) -> BoxFuture<'static, ()> {
+        let (executors, sender) = (self.0.upgrade().unwrap_or_default(), self.1);
+        Box::pin(async move {
+            sleep(ANNOUNCEMENT_DELAY).await;
+            for (executor, _) in executors
+                .iter()
+                .zip(1..)
+                .filter(|(_, node)| *node != sender)
+            {
+                executor.on_announcement(&message).unwrap();
+            }
+        })
     }
 
     fn execute_remote(
@@ -152,8 +168,8 @@ impl Cluster {
         let executors = Arc::new(Vec::from_iter(
             (1..=workload.nodes + spare_nodes).map(start_executor),
         ));
-        for executor in executors.iter() {
-            executor.set_remote_nodes(Arc::new(Peers(Arc::downgrade(&executors))));
+        for (executor, node) in executors.iter().zip(1..) {
+            executor.set_remote_nodes(Arc::new(Peers(Arc::downgrade(&executors), node)));
             executor.renew_lease(Duration::from_millis(2 * workload.duration));
         }
 

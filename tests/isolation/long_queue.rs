@@ -354,3 +354,38 @@ pub fn check_orders_that_are_sometimes_slow(case: &mut Case) -> Verdict {
     };
     run_at_full_speed(case, &[mailing, orders], 1).map(drop)
 }
+
+/// No node has seen an order without the queue, and only some see a sign of it in their own mails.
+pub fn check_cluster_with_new_orders(case: &mut Case) -> Verdict {
+    let (workers, latency) = case.pick(&[(4, 200), (8, 300)]);
+    let [mut mailing, mut orders] = streams(case, workers, latency);
+    mailing.timeout = 10 * SECOND;
+    orders.period.start = mailing.period.start + 100;
+
+    let orders = run_at_full_speed(case, &[mailing, orders], 3)?;
+    require_short_waits(&orders, SECOND)
+}
+
+/// The URL leads each node to a receiver of its own, and one of those has too few workers.
+pub fn check_sidecars(case: &mut Case) -> Verdict {
+    let workers: &[u64] = case.pick(&[&[1, 64, 64][..], &[64, 64, 2]]);
+    let [mailing, _] = streams(case, 64, 300);
+    let mailing = Stream {
+        batch: 15_000,
+        timeout: 10 * SECOND,
+        capacity: Some(Capacity::Sidecars(workers)),
+        ..mailing
+    };
+
+    let tasks = run(case, [mailing], 3);
+    let requests = tasks[0].iter().flat_map(|task| &task.requests);
+    let period = 15 * SECOND..25 * SECOND;
+    let busy_time: u64 = requests
+        .filter(|request| request.node == 2 && period.contains(&request.start))
+        .map(|request| request.end - request.start)
+        .sum();
+
+    let in_flight = busy_time / (period.end - period.start);
+    require!(in_flight >= 50, "a node had {in_flight} in flight");
+    Ok(())
+}

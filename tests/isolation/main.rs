@@ -1337,3 +1337,23 @@ fn quick_tasks_before_slow_ones_are_not_taken_for_a_long_queue() {
 fn orders_that_are_sometimes_slow_do_not_leave_workers_idle() {
     check_seeds(3, long_queue::check_orders_that_are_sometimes_slow);
 }
+
+#[test]
+fn nodes_shorten_a_long_queue_together() {
+    check_seeds(2, long_queue::check_cluster_with_new_orders);
+}
+
+#[test]
+fn nodes_shorten_the_queue_of_the_weakest_backend_together() {
+    check_seeds(2, unequal_backends::check_orders_in_a_cluster);
+}
+
+#[test]
+fn long_queue_at_one_sidecar_does_not_limit_the_other_nodes() {
+    check_seeds(1, long_queue::check_sidecars);
+}
+
+#[test]
+fn queue_of_the_weakest_backend_stays_short_during_a_long_mailing() {
+    check_seeds(1, unequal_backends::check_long_mailing);
+}

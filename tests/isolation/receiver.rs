@@ -61,6 +61,7 @@ struct Pool {
     used_at: u64,
     /// The backends of a load balancer, of which the first gets the next request.
     backends: VecDeque<(u64, Pool)>,
+    sidecars: BTreeMap<NodeId, Pool>,
 }
 
 impl Receivers {
@@ -382,7 +383,7 @@ impl Receiver {
             Some(Failure::Unreachable | Failure::Deploy(None)) => {
                 (REJECTION_LATENCY, failed(FailureKind::Connect))
             }
-            None | Some(Failure::Ignore) => match self.admit(latency, now) {
+            None | Some(Failure::Ignore) => match self.admit(node, latency, now) {
                 Ok(wait) => (wait + latency, DeliveryResult::status(200)),
                 Err(status) => (REJECTION_LATENCY, DeliveryResult::status(status)),
             },
@@ -402,7 +403,7 @@ impl Receiver {
     }
 
     /// Returns how long a request waits for a worker, or the status with which it is rejected.
-    fn admit(&mut self, latency: u64, now: u64) -> Result<u64, u16> {
+    fn admit(&mut self, node: NodeId, latency: u64, now: u64) -> Result<u64, u16> {
         let mut pool = self.pool.lock().unwrap();
 
         match self.stream.capacity {
@@ -416,6 +417,10 @@ impl Receiver {
             Some(Capacity::LeastBusyBackends(workers)) => {
                 pool.skip_busier_backends(now);
                 pool.wait_for_backend(workers, latency, now)
+            }
+            Some(Capacity::Sidecars(workers)) => {
+                let sidecar = pool.sidecars.entry(node).or_default();
+                sidecar.wait_for_worker(workers[node as usize - 1], u64::MAX, latency, now)
             }
             Some(Capacity::Semaphore { workers }) => pool
                 .wait_for_worker(workers, 0, latency, now)

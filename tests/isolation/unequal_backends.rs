@@ -58,6 +58,24 @@ pub fn check_timeouts(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// There are no orders whose waits would stop the limit from growing, and the mailing goes on for minutes.
+pub fn check_long_mailing(case: &mut Case) -> Verdict {
+    let backends: &[u64] = case.pick(&[&[4, 2][..], &[8, 2]]);
+    let [mut mailing, _] = streams(case, backends);
+    mailing.batch *= 6;
+
+    let tasks = case.run(&Workload {
+        nodes: 3,
+        streams: vec![mailing],
+        endpoint: None,
+        duration: 10 * MINUTE,
+    });
+
+    let timeouts = count_timeouts(&tasks, LEARNING_TIME);
+    require!(timeouts <= 60, "{timeouts} requests still timed out");
+    Ok(())
+}
+
 /// The weak backend holds only its share of the requests, but each of them waits for seconds.
 pub fn check_least_connections(case: &mut Case) -> Verdict {
     let backends: &[u64] = case.pick(&[&[8, 4, 1][..], &[8, 8, 2]]);
@@ -181,4 +199,13 @@ pub fn check_jobs_near_timeout(case: &mut Case) -> Verdict {
     let in_flight = busy_time / (4 * MINUTE);
     require!(in_flight >= 36, "the mailing had {in_flight} in flight");
     Ok(())
+}
+
+/// The cut of a single node would hardly shorten the queue of the weak backend.
+pub fn check_orders_in_a_cluster(case: &mut Case) -> Verdict {
+    let backends: &[u64] = case.pick(&[&[4, 2][..], &[8, 2], &[4, 4, 2]]);
+    let streams = streams(case, backends);
+
+    let orders = run_at_full_speed(case, &streams, 3)?;
+    require_short_waits(&orders, 3 * SECOND)
 }

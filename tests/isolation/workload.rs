@@ -204,6 +204,8 @@ pub enum Capacity {
     Backends(&'static [u64]),
     /// The same, but each request goes to a backend with the fewest requests, as with nginx's `least_conn`.
     LeastBusyBackends(&'static [u64]),
+    /// Each node has a receiver of its own, with this many workers and an endless queue.
+    Sidecars(&'static [u64]),
     /// Workers with an endless queue. From the given time, there are enough for all requests.
     GrowingPool { workers: u64, from: u64 },
     /// Workers without a queue. A request that finds them all busy gets 429.

@@ -314,6 +314,18 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::BurstShowsNoQueue
         | Bug::StuckRequestsTakenForQueue
         | Bug::WaitLimitClosesConnections
+        | Bug::NodesCutAlone
+        | Bug::QueueCreepsUpToTimeout
+        | Bug::PassesHideEffectOfCut
+        | Bug::TimeoutsHideSmallCut
+        | Bug::ProbesLengthenQueue
+        | Bug::FrequentTimeoutsShowNoQueue
+        | Bug::GuestDelayUnconfirmed
+        | Bug::QuickPathCutForOthersQueue
+        | Bug::WaitLimitSharedAcrossReceivers
+        | Bug::SampleLacksSlowBackend
+        | Bug::WaitLimitRecoversSlowly
+        | Bug::WeakBackendTakenForAcceptQueue
         | Bug::NodesKeepOverflowingQueue
         | Bug::SlowerJobsKeepWaitLimit
         | Bug::RisingLatencyIgnored

@@ -1,6 +1,9 @@
 //! Receivers that many tasks or all nodes share: bad tasks do not stop good ones, and an endpoint's
 //! settings hold for the cluster.
 
+use std::cell::Cell;
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use crate::support::cluster::Cluster;
@@ -89,4 +92,37 @@ fn cluster_uses_one_oauth2_token() {
     submit_all(&mut cluster.client(2), &tasks("t", 60, &url));
     wait_all_done(cluster.clients(), 60);
     assert_eq!(receiver.seen("/token").len(), 1);
+}
+
+/// The third node's requests never wait, so it has no reason of its own to hold any back.
+#[test]
+fn node_adopts_the_limit_that_others_have_found_for_a_long_queue() {
+    let cluster = Cluster::new(3).start();
+    let receiver = Receiver::start();
+
+    let free_at = Cell::new(0);
+    let url = receiver.on_request("/mails", move |request| {
+        if request.number("horolog-node") == 3 {
+            return Reply::Status(200).after(Duration::from_secs(2));
+        }
+
+        // A single worker serves the others.
+        let now = now_ms();
+        free_at.set(free_at.get().max(now) + 50);
+        Reply::Status(200).after(Duration::from_millis(free_at.get() - now))
+    });
+
+    let due = now_ms() + 2_000;
+    let mails = (0..3_000).map(|number| task(&format!("mail-{number}"), due, &url));
+    submit_all(&mut cluster.client(1), &Vec::from_iter(mails));
+
+    wait_for("the third node to keep the queue short", || {
+        let targets = cluster.nodes[0].get("/v1/targets").json();
+        let mut holds = targets["holds"].as_array()?.iter();
+        let is_adopted = holds.any(|hold| {
+            let explanation = hold["explanation"].as_str().unwrap_or_default();
+            hold["node"] == 3 && explanation.contains("wait in the receiver's queue")
+        });
+        is_adopted.then_some(())
+    });
 }

@@ -96,10 +96,13 @@ struct Shared {
     routes: Mutex<HashMap<String, Route>>,
 }
 
+/// Chooses the reply from the number of a request and the request itself.
+type Script = Box<dyn Fn(usize, &Arrival) -> Reply + Send>;
+
 /// The receiver's state for one URL path.
 #[derive(Default)]
 struct Route {
-    script: Option<Box<dyn Fn(usize) -> Reply + Send>>,
+    script: Option<Script>,
     requests: usize,
     gate: CancellationToken,
 }
@@ -158,8 +161,21 @@ impl Receiver {
     /// Sets the replies for a path as a function of the request number, from 0, and returns the
     /// path's URL. Overrides replies set per task.
     pub fn on(&self, path: &str, script: impl Fn(usize) -> Reply + Send + 'static) -> String {
+        self.route(path, Box::new(move |number, _| script(number)))
+    }
+
+    /// Like [`Receiver::on`], but the reply is a function of the request.
+    pub fn on_request(
+        &self,
+        path: &str,
+        script: impl Fn(&Arrival) -> Reply + Send + 'static,
+    ) -> String {
+        self.route(path, Box::new(move |_, arrival| script(arrival)))
+    }
+
+    fn route(&self, path: &str, script: Script) -> String {
         let mut routes = self.shared.routes.lock().unwrap();
-        routes.entry(path.into()).or_default().script = Some(Box::new(script));
+        routes.entry(path.into()).or_default().script = Some(script);
         self.url(path)
     }
 
@@ -346,7 +362,7 @@ impl Shared {
         let mut routes = self.routes.lock().unwrap();
         let route = routes.entry(arrival.path.clone()).or_default();
         let reply = match (&route.script, scripts.get(&arrival.id)) {
-            (Some(script), _) => Some(script(route.requests)),
+            (Some(script), _) => Some(script(route.requests, &arrival)),
             (None, Some(replies)) => {
                 let earlier = arrivals.iter().filter(|a| a.id == arrival.id).count();
                 replies.get(earlier).or(replies.last()).cloned()

@@ -25,7 +25,7 @@ const END_AFTER_TIMEOUTS: u32 = 5;
 /// Times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct AcceptQueue {
-    /// The latest success on each kind of connection.
+    /// The success on the newest connection, and the latest on a reused one.
     on_new: Exchange,
     on_reused: Exchange,
     /// When a task last hung on a reused connection while others succeeded.
@@ -94,6 +94,13 @@ impl AcceptQueue {
     /// Returns whether all recent new connections have timed out, for whatever reason.
     pub fn is_unanswered(&self, now: Duration) -> bool {
         self.unanswered >= START_TIMEOUTS && now < self.last_unanswered + 2 * self.timeout
+    }
+
+    /// Returns the same, unless a later connection has been accepted before them, as a load balancer would.
+    pub fn may_be_long(&self, now: Duration) -> bool {
+        let was_skipped = self.on_new.started + self.timeout > self.first_unanswered + BURST
+            && !bugs::on(Bug::WeakBackendTakenForAcceptQueue);
+        self.is_unanswered(now) && !was_skipped
     }
 
     pub fn on_start(&mut self, now: Duration) {
@@ -217,7 +224,9 @@ impl AcceptQueue {
                 self.is_unanswered(now) && seemed_to_hang && is_busy
             }
             (Signal::Success, ConnectionAge::New) => {
-                self.on_new = exchange;
+                if exchange.started >= self.on_new.started {
+                    self.on_new = exchange;
+                }
                 (self.unanswered, self.queued) = (0, 0);
                 false
             }

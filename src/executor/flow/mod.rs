@@ -58,6 +58,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::mpsc;
+
 use crate::model::{Seq, Time};
 use controller::Throttle;
 use gates::Gates;
@@ -72,6 +74,7 @@ pub(super) use key::{AttemptKind, FlowHash, FlowKey, ScopeId};
 pub(super) use permit::DeliveryPermit;
 pub use status::TargetView;
 pub(super) use target_feedback::TargetFeedback;
+pub(super) use wait_gate::Announcement;
 
 /// An application's name.
 pub(super) type App = Arc<str>;
@@ -148,6 +151,8 @@ pub(super) struct Flows {
     timers: BTreeSet<(Duration, GateId)>,
     /// Whether a timer was added before all others, so that the timer loop must be woken.
     has_earlier_timer: bool,
+    /// Where decisions go that the other nodes should know.
+    announcements: Option<mpsc::Sender<Announcement>>,
     paused: Arc<BTreeSet<App>>,
     /// When applications were last resumed. Attempts due earlier were delayed by the pause.
     resumed: BTreeMap<App, Time>,
@@ -176,6 +181,7 @@ impl Flows {
             waiters: BTreeMap::new(),
             timers: BTreeSet::new(),
             has_earlier_timer: false,
+            announcements: None,
             paused: Arc::default(),
             resumed: BTreeMap::new(),
             in_flight: 0,

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use bincode::{Decode, Encode};
+use tokio::sync::mpsc;
+
 use super::controller::{Admission, LIGHT_LATENCY};
 use super::gates::{Gate, Gates, Scope};
-use super::key::{GateId, GateKind};
+use super::key::{GateId, GateKind, ScopeId};
 use super::place_gates::is_beside_backlog;
 use super::target_feedback::Signal;
-use super::wait_limit::{Ending, Guest, WAIT_MAX, WATCHED_FROM, WaitLimit};
+use super::wait_limit::{Decision, Ending, Guest, WAIT_MAX, WATCHED_FROM, WaitLimit};
 use super::{FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 
@@ -18,13 +21,20 @@ const LATE_FOR_ROUNDS: u32 = 2;
 /// A path shows its usual latency only while the other paths have fewer deliveries than this in flight.
 const BUSY_FROM: usize = 16;
 
+/// A decision about the limit of a path, for the other nodes. Paths have the same ids on all of them.
+#[derive(Clone, Copy, Debug, Encode, Decode)]
+pub(in crate::executor) struct Announcement {
+    path: u64,
+    decision: Decision,
+}
+
 /// Returns whether the origin is slow to accept connections. A cut would leave some of the open ones idle until
 /// they close, and all paths need them.
 fn is_short_of_connections(origin: &Scope, now: Duration) -> bool {
     let Some(queue) = &origin.accept_queue else {
         return false;
     };
-    (queue.limit(now).is_some() || queue.is_unanswered(now))
+    (queue.limit(now).is_some() || queue.may_be_long(now))
         && !bugs::on(Bug::WaitLimitClosesConnections)
 }
 
@@ -83,6 +93,28 @@ impl Scope {
 }
 
 impl Flows {
+    /// Sets where the announcements for the other nodes go. Those that do not fit are dropped.
+    pub fn announce_to(&mut self, sender: mpsc::Sender<Announcement>) {
+        self.announcements = Some(sender);
+    }
+
+    /// Applies another node's announcement. `wins_ties` says whether that node goes before this one.
+    pub fn follow(&mut self, announcement: Announcement, wins_ties: bool, now: Duration) {
+        let path = ScopeId(announcement.path);
+        let scope = self.gates.scopes.get_mut(&path);
+        let Some(limit) = scope.and_then(|scope| scope.wait_limit.as_mut()) else {
+            return;
+        };
+        limit.follow(announcement.decision, wins_ties, now);
+
+        for is_main_line in [false, true] {
+            self.wake(GateId {
+                is_main_line,
+                ..path.gate(GateKind::Wait)
+            });
+        }
+    }
+
     /// Records a result before its scopes do. The delivery has started `lateness` after it was due.
     pub(super) fn watch_waits(
         &mut self,
@@ -131,18 +163,28 @@ impl Flows {
             in_flight: path.in_flight as u32,
             is_late,
             is_blameless: guest.is_none() && is_blameless(path, origin),
-            has_rivals: self.gates.has_peers || is_beside_backlog(path, origin),
+            has_rivals: is_beside_backlog(path, origin),
             now,
         };
         let last_success = path.controller.last_success;
         let is_overtaken = last_success.is_some_and(|success| success.has_overtaken(took, now));
 
-        if let Some(limit) = &mut path.wait_limit {
-            match signal {
-                Signal::Success => limit.on_success(ending, feedback.timeout, guest),
-                Signal::TimedOut => limit.on_timeout(ending, is_overtaken),
-                _ => limit.on_error(ending),
-            }
+        let Some(limit) = &mut path.wait_limit else {
+            return;
+        };
+        match signal {
+            Signal::Success => limit.on_success(ending, feedback.timeout, guest),
+            Signal::TimedOut => limit.on_timeout(ending, is_overtaken),
+            _ => limit.on_error(ending),
+        }
+
+        if self.gates.has_peers
+            && let Some(sender) = &self.announcements
+            && !bugs::on(Bug::NodesCutAlone)
+            && let Some(decision) = limit.announce(ending.in_flight, now)
+        {
+            let path = key.path().0;
+            let _ = sender.try_send(Announcement { path, decision });
         }
     }
 }
@@ -152,7 +194,7 @@ fn is_blameless(path: &Scope, origin: &Scope) -> bool {
     let usual = path.usual_latency.upper_bound();
     usual.is_some_and(|usual| usual < LIGHT_LATENCY)
         && is_beside_backlog(path, origin)
-        && !bugs::on(Bug::QuickPathCutForSlowOne)
+        && !bugs::on(Bug::QuickPathCutForOthersQueue)
 }
 
 fn fastest_success(path: &Scope, took: Duration) -> Duration {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::remote_attempt::{AttemptRejection, RemoteAttempt, RemoteOutcome};
 use super::target_health::{DeliveryHold, TargetProblem};
-use crate::model::{Change, Fence, Seq, Task};
+use crate::model::{Change, CodecError, Fence, Seq, Task};
 use crate::state::{ActiveEndpoint, OpenAttempt, ShardRelease};
 
 /// The names of the handlers registered on a node.
@@ -49,6 +49,10 @@ pub trait ExecutorHooks: Send + Sync + 'static {
         &self,
         remote_attempt: RemoteAttempt,
     ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>>;
+    /// Receives a message that the executor of another node has sent to all.
+    fn on_announcement(&self, _message: &[u8]) -> Result<(), CodecError> {
+        Ok(())
+    }
     /// Returns running attempts divided by capacity, from 0 to 1.
     fn load(&self) -> f64;
     /// Returns how long the oldest attempt has been queued for lack of this node's capacity.

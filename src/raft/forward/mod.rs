@@ -2,6 +2,7 @@
 //! A request to withdraw a dispatched attempt goes to the owner of its shard. Delegated attempts,
 //! queries and change-feed reads are also forwarded here.
 
+mod announcement;
 mod barrier_queue;
 pub(crate) mod delivery_problems;
 pub(crate) mod feed;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::guests::Waits;
-use super::limit::{Limit, Outcome, Restraint};
+use super::limit::{Limit, Outcome, Restraint, UNCHANGED_LATENCY_SHARE};
 use super::sample::Sample;
 use super::{Ending, Queue, WAIT_MAX, WAIT_TARGET, WaitLimit};
 use crate::bugs::{self, Bug};
@@ -13,6 +13,8 @@ use crate::bugs::{self, Bug};
 const OWN_WAIT_DIVISOR: u32 = 5;
 /// That wait is believed up to this multiple of the longest that a success has shown. The rest may be hangs.
 const OWN_WAIT_FACTOR_MAX: f64 = 1.5;
+/// The timeout is near if results that took over half of it add the timeout divided by this to the mean latency.
+const SLOW_PART_DIVISOR: u32 = 8;
 /// A cut that does not wait for a sample leaves this much more of the wait, because its estimate is rough.
 const EARLY_CUT_MARGIN: Duration = Duration::from_millis(500);
 /// A cut must take at least this share, or it would not be worth the risk.
@@ -69,14 +71,25 @@ impl WaitLimit {
         credible_wait > self.timeout / OWN_WAIT_DIVISOR && !bugs::on(Bug::BacklogTimesOutInQueue)
     }
 
+    /// Returns whether many requests time out or come close to that, as they do at the weakest of several backends.
+    fn is_timeout_near(&self, sample: Sample) -> bool {
+        let slow_part = self.sampler.mean_due_to_results_from(self.timeout / 2);
+        let are_many_slow =
+            slow_part > self.timeout / SLOW_PART_DIVISOR && self.highest_latency > self.timeout / 2;
+        (sample.are_timeouts_frequent || are_many_slow) && !bugs::on(Bug::QueueCreepsUpToTimeout)
+    }
+
     /// Undoes the last cut, makes another or lets the limit grow, according to a complete sample.
     pub(super) fn adjust(&mut self, sample: Sample, ending: Ending) {
         let waits = self.guests.take_waits(ending.now);
         self.round_trip = sample.mean_of_returned;
 
         // A queue that has outgrown the timeout shows no other sign, but its last successes were close to that.
-        if sample.are_timeouts_frequent && self.highest_latency > self.timeout / 2 {
+        let has_outgrown_timeout =
+            sample.are_timeouts_frequent && self.highest_latency > self.timeout / 2;
+        if has_outgrown_timeout && !bugs::on(Bug::FrequentTimeoutsShowNoQueue) {
             self.queue = self.queue.max(Queue::Suspected);
+            self.pause.on_frequent_timeouts();
         }
         if self.queue == Queue::Unseen || !self.judge_last_cut(sample, ending) {
             return;
@@ -89,6 +102,10 @@ impl WaitLimit {
             && !is_paused
             && self.cut_for_waits(sample, waits, guest_wait, ending)
         {
+            return;
+        }
+
+        if self.lead.is_following(ending.now) {
             return;
         }
 
@@ -130,10 +147,14 @@ impl WaitLimit {
     /// Returns the longest mean wait that a guest's delay can stand for. The guest may have been slow by itself,
     /// but if it has waited, so have many of the backlog's requests.
     fn confirmed_wait(&self, delay: Duration) -> Duration {
-        if bugs::on(Bug::UsualLatencyUnknown) {
+        if bugs::on(Bug::GuestDelayUnconfirmed) {
             return Duration::MAX;
         }
 
+        // Timeouts alone confirm nothing, because those tasks may hang.
+        if self.highest_latency < delay / 2 {
+            return Duration::ZERO;
+        }
         CONFIRMED_WAIT_FACTOR * self.sampler.mean_due_to_results_from(delay)
     }
 
@@ -172,6 +193,8 @@ impl WaitLimit {
     fn own_wait(&self, sample: Sample, waits: Waits) -> Duration {
         let own_latency = match &self.limit {
             None => Some(self.lowest_latency),
+            // What the limit has learned may include much of a queue.
+            Some(_) if self.is_timeout_near(sample) => Some(self.lowest_latency),
             Some(limit) if sample.timeouts > 0 => limit.own_latency.or(Some(self.lowest_latency)),
             // The first sample under a limit shows what the jobs take.
             Some(limit) => limit.own_latency,
@@ -189,18 +212,46 @@ impl WaitLimit {
         wait
     }
 
+    /// Ends the limit if its first cut has not lowered the latency, and returns whether it has.
+    fn end_if_refuted(&mut self, sample: Sample, ending: Ending) -> bool {
+        let Some(limit) = &mut self.limit else {
+            return false;
+        };
+
+        let has_peers = self.lead.has_peers();
+        if !limit.has_had_no_effect(sample, self.highest_latency, has_peers) || ending.has_rivals {
+            return false;
+        }
+
+        // Either this node has another receiver than the leader, or the jobs have become slower during a burst.
+        if self.lead.is_following(ending.now) {
+            if bugs::on(Bug::WaitLimitSharedAcrossReceivers) {
+                return false;
+            }
+            self.lead.leave(ending.now);
+        } else if limit.is_for_burst {
+            return false;
+        }
+
+        self.queue = Queue::Unseen;
+        self.limit = None;
+        self.pause.start_long(sample.mean, false, ending.now);
+        self.rise.compare_with(self.highest_latency);
+        true
+    }
+
     /// Judges the latest cut if it is on trial. Returns whether the sample may be used for a further change.
     fn judge_last_cut(&mut self, sample: Sample, ending: Ending) -> bool {
+        if self.end_if_refuted(sample, ending) {
+            return false;
+        }
         let Some(limit) = &mut self.limit else {
             return true;
         };
 
-        if limit.refutes_queue(sample) && !ending.has_rivals {
-            self.queue = Queue::Unseen;
-            self.limit = None;
-            self.pause.start_long(sample.mean, ending.now);
-            self.rise.compare_with(self.highest_latency);
-            return false;
+        // The leader judges, and no other cut may confuse it meanwhile.
+        if self.lead.is_following(ending.now) {
+            return !limit.is_on_trial();
         }
 
         let is_proven = self.queue == Queue::Proven;
@@ -219,19 +270,23 @@ impl WaitLimit {
         };
         self.sampler.restart();
 
-        // Among several backlogs or nodes, the cut of one has little effect although there is a queue.
+        // Among several backlogs, the cut of one has little effect although there is a queue.
         if is_proven && ending.has_rivals && !bugs::on(Bug::SmallCutEndsWaitLimit) {
             limit.size = size_before.min(2 * limit.size);
-            self.pause.start_short(latency, ending.now);
+            self.pause
+                .start_short(latency, sample.timeouts > 0, ending.now);
             return false;
         }
 
         limit.size = size_before;
-        self.pause.start_long(latency, ending.now);
+        self.pause
+            .start_long(latency, sample.timeouts > 0, ending.now);
         if !is_proven || bugs::on(Bug::SmallCutEndsWaitLimit) {
             self.limit = None;
         }
-        if !is_proven {
+
+        // A cut that has had some effect leaves the suspicion, in case the latency rises without it.
+        if !is_proven && sample.mean >= latency.mul_f64(UNCHANGED_LATENCY_SHARE) {
             self.queue = Queue::Unseen;
             self.rise.compare_with(self.highest_latency);
         }
@@ -259,9 +314,9 @@ impl WaitLimit {
 
         // The queue of a burst is still filling, which would hide the effect of the first cut.
         let needs_trial = self.limit.is_some() || self.queue != Queue::Proven;
-        let limit = self.limit.get_or_insert(Limit::new(size, now));
+        let limit = self.limit.get_or_insert(Limit::new(size, latency, now));
         if needs_trial || bugs::on(Bug::FillingQueueEndsWaitLimit) {
-            limit.start_trial(size, latency, new_size == size_min);
+            limit.start_trial(size, latency, new_size <= QUICK_SIZE_MIN);
         }
         limit.cut_to(new_size, now);
 
@@ -271,6 +326,7 @@ impl WaitLimit {
     }
 
     pub(super) fn on_cut(&mut self) {
+        self.lead.stop_following();
         self.sampler.restart();
         self.guests.on_cut();
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use bincode::{Decode, Encode};
+
 use super::sample::Sample;
 use super::{Ending, WAIT_TARGET};
 use crate::bugs::{self, Bug};
@@ -14,10 +16,11 @@ const PROVEN_LATENCY_SHARE: f64 = 0.6;
 /// They count as useless only once they have taken this share together, and this many samples have shown no effect.
 const TELLING_CUT: f64 = 0.4;
 const TELLING_SAMPLES: u32 = 2;
-/// This many samples with frequent timeouts do not make them useless yet.
+/// While timeouts are frequent, they must have taken this share, and this many samples do not make them useless yet.
+const TELLING_CUT_WITH_TIMEOUTS: f64 = 0.7;
 const DRAINING_SAMPLES: u32 = 3;
 /// Unless rivals may yet cut too, one sample is enough if its latency is clearly above this share of what it was.
-const UNCHANGED_LATENCY_SHARE: f64 = 0.9;
+pub(super) const UNCHANGED_LATENCY_SHARE: f64 = 0.9;
 /// A first cut to half or less that is not on trial must lower the latency to this share of what the deliveries in
 /// flight take.
 const FIRST_CUT_SHARE_MAX: f64 = 0.8;
@@ -26,13 +29,17 @@ const RETURNED_FACTOR_MAX: f64 = 1.2;
 /// Each step of growth is this multiple of the one before, up to the size divided by the divisor.
 const GROWTH_FACTOR: f64 = 1.5;
 const GROWTH_DIVISOR: u32 = 4;
+/// After a useless cut, there is probably no queue, and every step is the size divided by this.
+const RECOVERY_DIVISOR: u32 = 2;
 /// The first step is that large already if a round trip takes this long.
 const SLOW_ROUND_TRIP: Duration = Duration::from_secs(1);
 /// What looks like a queue may be slower jobs. This often, a limit therefore grows until the latency rises.
 const GROWTH_PERIOD: Duration = Duration::from_secs(20);
+/// That is undone unless the rate of its results has grown by this factor.
+const PROBE_GAIN_MIN: f64 = 1.15;
 
 /// One or more cuts that have yet to show their effect.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 struct Trial {
     size_before: u32,
     latency_before: Duration,
@@ -40,6 +47,26 @@ struct Trial {
     samples: u32,
     /// Whether that one has left the smallest size.
     is_exhausted: bool,
+}
+
+/// The state before a limit has begun to grow in order to see whether the jobs have become slower.
+#[derive(Clone, Copy, Debug)]
+struct Probe {
+    size: u32,
+    latency: Duration,
+    own_latency: Option<Duration>,
+}
+
+/// The deliveries that were in flight at the first cut.
+#[derive(Clone, Copy, Debug, Default)]
+struct BeforeCut {
+    /// The latency that their pace suggested.
+    pace: Duration,
+    /// The total latency and the number of those that have ended.
+    total: Duration,
+    count: u32,
+    /// How many samples have been as slow.
+    samples: u32,
 }
 
 /// How the waits of the guests restrict growth.
@@ -75,28 +102,68 @@ pub(super) struct Limit {
     /// Whether it has taken over from the limit for a burst.
     pub is_for_burst: bool,
     pub last_cut: Duration,
-    /// The total latency and the number of the deliveries that were in flight at the first cut, until a sample has
-    /// been compared with them.
-    before_first_cut: Option<(Duration, u32)>,
+    /// It is kept until samples have been compared with it.
+    before_first_cut: Option<BeforeCut>,
     trial: Option<Trial>,
     /// The latest step of growth, or zero if the latest sample has led to none.
     step: f64,
+    probe: Option<Probe>,
+    /// Whether the latest cut has been useless, and the latency has not risen since.
+    is_recovering: bool,
     next_growth: Duration,
 }
 
+/// The part of a limit that all nodes have in common (`lead.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(super) struct SharedLimit {
+    pub size: u32,
+    initial_size: u32,
+    own_latency: Option<Duration>,
+    is_for_burst: bool,
+    trial: Option<Trial>,
+}
+
 impl Limit {
-    pub fn new(size: u32, now: Duration) -> Limit {
+    /// `pace` is the latency that the deliveries in flight can be expected to have.
+    pub fn new(size: u32, pace: Duration, now: Duration) -> Limit {
         Limit {
             size,
             initial_size: size,
             own_latency: None,
             is_for_burst: false,
             last_cut: now,
-            before_first_cut: Some((Duration::ZERO, 0)),
+            before_first_cut: Some(BeforeCut {
+                pace,
+                ..BeforeCut::default()
+            }),
             trial: None,
             step: 0.0,
+            probe: None,
+            is_recovering: false,
             next_growth: now + GROWTH_PERIOD,
         }
+    }
+
+    pub fn share(&self) -> SharedLimit {
+        SharedLimit {
+            size: self.size,
+            initial_size: self.initial_size,
+            own_latency: self.own_latency,
+            is_for_burst: self.is_for_burst,
+            trial: self.trial,
+        }
+    }
+
+    /// Adopts all but the size.
+    pub fn adopt(&mut self, shared: SharedLimit) {
+        self.initial_size = shared.initial_size;
+        self.own_latency = shared.own_latency;
+        self.is_for_burst = shared.is_for_burst;
+        self.trial = shared.trial;
+    }
+
+    pub fn is_on_trial(&self) -> bool {
+        self.trial.is_some()
     }
 
     /// Puts the next cut on trial, together with any that have not been judged yet.
@@ -117,31 +184,54 @@ impl Limit {
         self.last_cut = now;
         self.size = size;
         self.step = 0.0;
+        self.is_recovering = false;
+        self.probe = None;
     }
 
     /// Records a success or a timeout.
     pub fn record(&mut self, ending: Ending) {
-        if let Some((total, count)) = &mut self.before_first_cut
+        if let Some(before) = &mut self.before_first_cut
             && ending.started() <= self.last_cut
         {
-            *total += ending.took;
-            *count += 1;
+            before.total += ending.took;
+            before.count += 1;
         }
     }
 
-    /// Returns whether the first sample is about as slow as the deliveries before the limit were. The jobs have
-    /// then become slower during a burst, which looks like a queue.
-    pub fn refutes_queue(&mut self, sample: Sample) -> bool {
-        let Some((total, count @ 1..)) = self.before_first_cut.take() else {
+    /// Returns whether a sample is about as slow as the deliveries before the limit were, although that has taken
+    /// half of them. Only one sample is compared, or two in a cluster. `slowest` is the path's slowest success.
+    pub fn has_had_no_effect(
+        &mut self,
+        sample: Sample,
+        slowest: Duration,
+        has_peers: bool,
+    ) -> bool {
+        let Some(before) = self
+            .before_first_cut
+            .as_mut()
+            .filter(|before| before.count > 0)
+        else {
             return false;
         };
-
-        if self.is_for_burst || 2 * self.size > self.initial_size {
+        if 2 * self.size > self.initial_size {
             return false;
         }
 
-        let is_unchanged = sample.upper_bound(1.0) >= (total / count).mul_f64(FIRST_CUT_SHARE_MAX);
-        is_unchanged && sample.timeouts == 0 && !bugs::on(Bug::UselessWaitLimitKept)
+        // A node whose burst came first has had quick results, and its first sample waits behind the other bursts.
+        let mut latency = before.total / before.count;
+        if has_peers {
+            latency = latency.max(before.pace.min(slowest));
+        }
+        before.samples += 1;
+        let is_last = before.samples > u32::from(has_peers);
+
+        let is_unchanged = sample.upper_bound(1.0) >= latency.mul_f64(FIRST_CUT_SHARE_MAX)
+            && sample.timeouts == 0
+            && !bugs::on(Bug::UselessWaitLimitKept);
+        if is_last || !is_unchanged {
+            self.before_first_cut = None;
+        }
+        is_last && is_unchanged
     }
 
     pub fn judge(&mut self, sample: Sample, may_rivals_follow: bool) -> Outcome {
@@ -168,12 +258,18 @@ impl Limit {
             return Outcome::Accepted;
         }
 
+        let telling_cut = if sample.are_timeouts_frequent && !bugs::on(Bug::TimeoutsHideSmallCut) {
+            TELLING_CUT_WITH_TIMEOUTS
+        } else {
+            TELLING_CUT
+        };
+        if share < telling_cut && !trial.is_exhausted {
+            return Outcome::Accepted;
+        }
+
         // The receiver may still be working through the requests that have timed out.
         if sample.are_timeouts_frequent && trial.samples <= DRAINING_SAMPLES {
             return Outcome::Unclear;
-        }
-        if share < TELLING_CUT && !trial.is_exhausted {
-            return Outcome::Accepted;
         }
 
         let lowest = sample.mean.saturating_sub(sample.error);
@@ -185,6 +281,7 @@ impl Limit {
         let latency = sample.mean.max(trial.latency_before);
         self.trial = None;
         self.own_latency = Some(latency);
+        self.is_recovering = !may_rivals_follow;
         Outcome::Useless {
             latency,
             size_before: trial.size_before,
@@ -219,11 +316,10 @@ impl Limit {
         self.own_latency = self.own_latency.max(Some(latency));
     }
 
-    /// Takes a step of growth and returns true, unless the sample or the guests show a queue.
+    /// Takes a step of growth, unless the sample or the guests show a queue. Returns whether the size has changed.
     pub fn grow(&mut self, sample: Sample, mut restraint: Restraint, now: Duration) -> bool {
         if now >= self.next_growth && !bugs::on(Bug::SlowerJobsKeepWaitLimit) {
-            self.next_growth = now + GROWTH_PERIOD;
-            self.raise_own_latency(sample);
+            self.start_probe(sample, now);
             if restraint == Restraint::Hold {
                 restraint = Restraint::SmallSteps;
             }
@@ -233,24 +329,63 @@ impl Limit {
         }
 
         let noise = WAIT_TARGET / 2 + sample.mean / 10 + sample.error;
-        let has_risen = sample.mean >= self.own_latency.unwrap_or_default() + noise;
-        if has_risen || restraint == Restraint::Hold || bugs::on(Bug::WaitLimitIgnoresIdleWorkers) {
+        if sample.mean >= self.own_latency.unwrap_or_default() + noise {
+            self.step = 0.0;
+            self.is_recovering = false;
+            return self.undo_useless_probe(sample);
+        }
+        if restraint == Restraint::Hold || bugs::on(Bug::WaitLimitIgnoresIdleWorkers) {
             self.step = 0.0;
             return false;
         }
 
-        // Each step takes a sample, so slow jobs cannot afford to begin with small ones.
-        let step_max = match restraint {
-            Restraint::None => f64::from(self.size / GROWTH_DIVISOR).max(1.0),
+        self.step = match restraint {
+            Restraint::None => self.next_step(sample),
             _ => 1.0,
         };
-        let first_step = step_max * sample.mean.div_duration_f64(SLOW_ROUND_TRIP);
-        self.step = first_step
-            .max(GROWTH_FACTOR * self.step)
-            .clamp(1.0, step_max);
-
         self.size += self.step.round() as u32;
         self.trial.take_if(|trial| self.size >= trial.size_before);
+        true
+    }
+
+    fn next_step(&self, sample: Sample) -> f64 {
+        if self.is_recovering && !bugs::on(Bug::WaitLimitRecoversSlowly) {
+            return f64::from(self.size.div_ceil(RECOVERY_DIVISOR));
+        }
+
+        // Each step takes a sample, so slow jobs cannot afford to begin with small ones.
+        let step_max = f64::from(self.size / GROWTH_DIVISOR).max(1.0);
+        let first_step = step_max * sample.mean.div_duration_f64(SLOW_ROUND_TRIP);
+        first_step
+            .max(GROWTH_FACTOR * self.step)
+            .clamp(1.0, step_max)
+    }
+
+    /// Assumes that the jobs take as long as the sample, so that the limit grows until the latency rises.
+    fn start_probe(&mut self, sample: Sample, now: Duration) {
+        self.next_growth = now + GROWTH_PERIOD;
+        self.probe = Some(Probe {
+            size: self.size,
+            latency: sample.mean,
+            own_latency: self.own_latency,
+        });
+        self.raise_own_latency(sample);
+    }
+
+    /// Returns to the size before a probe that has only lengthened the queue, and returns whether there was one.
+    fn undo_useless_probe(&mut self, sample: Sample) -> bool {
+        let Some(probe) = self.probe.take().filter(|probe| probe.size < self.size) else {
+            return false;
+        };
+
+        let growth = f64::from(self.size) / f64::from(probe.size);
+        let gain = growth / sample.mean.div_duration_f64(probe.latency);
+        if gain >= PROBE_GAIN_MIN || bugs::on(Bug::ProbesLengthenQueue) {
+            return false;
+        }
+
+        self.size = probe.size;
+        self.own_latency = probe.own_latency;
         true
     }
 }

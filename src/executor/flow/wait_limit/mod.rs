@@ -7,11 +7,13 @@
 //! Jobs that are merely slow or varied must not be taken for a queue, so nothing is cut without a sign that the
 //! latency depends on the load (`onset.rs`, `rise.rs`, `guests.rs`). From then on, the backlog is judged by its
 //! mean latency. Once the workers are busy, that is proportional to its concurrency, however a load balancer
-//! divides the requests among them. A cut that does not lower it is undone (`cuts.rs`, `limit.rs`).
+//! divides the requests among them. A cut that does not lower it is undone (`cuts.rs`, `limit.rs`). The
+//! nodes of a cluster decide together (`lead.rs`).
 
 mod burst;
 mod cuts;
 mod guests;
+mod lead;
 mod limit;
 mod onset;
 mod pause;
@@ -19,11 +21,15 @@ mod rise;
 mod sample;
 
 pub(super) use guests::{Guest, UsualLatency};
+pub(super) use lead::Decision;
 
 use std::time::Duration;
 
+use bincode::{Decode, Encode};
+
 use self::burst::Burst;
 use self::guests::Guests;
+use self::lead::Lead;
 use self::limit::Limit;
 use self::onset::Onset;
 use self::pause::Pause;
@@ -62,7 +68,7 @@ pub(super) struct Ending {
     pub is_late: bool,
     /// Whether any queue that it meets is another path's.
     pub is_blameless: bool,
-    /// Whether other nodes or the backlogs of other paths send to the receiver too.
+    /// Whether the backlogs of other paths send to the receiver too.
     pub has_rivals: bool,
     pub now: Duration,
 }
@@ -74,7 +80,7 @@ impl Ending {
 }
 
 /// What is known about a queue in the receiver.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 enum Queue {
     #[default]
     Unseen,
@@ -91,6 +97,7 @@ pub(super) struct WaitLimit {
     onset: Onset,
     rise: Rise,
     limit: Option<Limit>,
+    lead: Lead,
     burst: Burst,
     guests: Guests,
     pause: Pause,
@@ -190,13 +197,19 @@ impl WaitLimit {
 
     /// Records the start of a delivery that meets this many others.
     pub fn on_start(&mut self, others: usize, now: Duration) {
-        if self.size(now).is_some_and(|size| others >= size as usize) {
+        let is_pass = self.size(now).is_some_and(|size| others >= size as usize);
+        if is_pass {
             self.last_pass = now;
+        }
+
+        // A delivery that passes a new limit still meets the old queue.
+        if !is_pass || bugs::on(Bug::PassesHideEffectOfCut) {
+            self.guests.on_start(now);
+            self.sampler.begin(now);
         }
 
         self.onset.on_start(others, now);
         self.rise.on_start(now);
-        self.guests.on_start(now);
         self.sampler.on_start(others, now);
     }
 
@@ -234,7 +247,7 @@ impl WaitLimit {
             return;
         }
 
-        let mut limit = Limit::new(self.burst.size, ending.now);
+        let mut limit = Limit::new(self.burst.size, ending.took, ending.now);
         limit.size = size.min(self.cut_size(ending.now).unwrap_or(size)).max(1);
         limit.is_for_burst = true;
         self.limit = Some(limit);

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use bincode::{Decode, Encode};
+
 use crate::bugs::{self, Bug};
 
 /// A first pause lasts for this many round trips, or for fewer if the cut may have been too small to tell.
@@ -16,20 +18,46 @@ const LATENCY_FACTOR: f64 = 1.4;
 pub(super) struct Pause {
     rounds: u32,
     until: Duration,
-    /// The latency under the useless cut.
+    /// The latency under the useless cut, and whether requests timed out in spite of it.
     latency: Duration,
+    had_timeouts: bool,
+}
+
+/// A pause as another node learns of it.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(super) struct SharedPause {
+    rounds: u32,
+    remaining: Duration,
+    latency: Duration,
+    had_timeouts: bool,
 }
 
 impl Pause {
-    pub fn start_long(&mut self, latency: Duration, now: Duration) {
-        self.start(LONG_ROUNDS, latency, now);
+    pub fn share(&self, now: Duration) -> SharedPause {
+        SharedPause {
+            rounds: self.rounds,
+            remaining: self.until.saturating_sub(now),
+            latency: self.latency,
+            had_timeouts: self.had_timeouts,
+        }
     }
 
-    pub fn start_short(&mut self, latency: Duration, now: Duration) {
-        self.start(SHORT_ROUNDS, latency, now);
+    pub fn adopt(&mut self, shared: SharedPause, now: Duration) {
+        self.rounds = shared.rounds;
+        self.until = now + shared.remaining;
+        self.latency = shared.latency;
+        self.had_timeouts = shared.had_timeouts;
     }
 
-    fn start(&mut self, rounds_min: u32, latency: Duration, now: Duration) {
+    pub fn start_long(&mut self, latency: Duration, had_timeouts: bool, now: Duration) {
+        self.start(LONG_ROUNDS, latency, had_timeouts, now);
+    }
+
+    pub fn start_short(&mut self, latency: Duration, had_timeouts: bool, now: Duration) {
+        self.start(SHORT_ROUNDS, latency, had_timeouts, now);
+    }
+
+    fn start(&mut self, rounds_min: u32, latency: Duration, had_timeouts: bool, now: Duration) {
         if bugs::on(Bug::UselessWaitLimitRepeated) {
             return;
         }
@@ -37,6 +65,14 @@ impl Pause {
         self.rounds = (2 * self.rounds).clamp(rounds_min, ROUNDS_MAX);
         self.until = now + self.rounds * latency;
         self.latency = latency;
+        self.had_timeouts = had_timeouts;
+    }
+
+    /// Ends the pause if nothing timed out under the cut, which then was not useless after all.
+    pub fn on_frequent_timeouts(&mut self) {
+        if !self.had_timeouts && !bugs::on(Bug::MisjudgedCutNotRepeated) {
+            self.until = Duration::ZERO;
+        }
     }
 
     /// Makes the next pause a first one again, because a cut has helped.

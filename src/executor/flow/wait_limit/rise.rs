@@ -8,6 +8,8 @@ use super::{Ending, WAIT_TARGET};
 const REFERENCE_SIZE: u32 = 24;
 /// A success is an outlier if it takes this multiple of the slowest of those, plus the target for a wait.
 const OUTLIER_FACTOR: f64 = 1.3;
+/// It counts only if the reference has been under way for this multiple of its latency.
+const REFERENCE_AGE_FACTOR: f64 = 1.1;
 /// This many outliers show a rise. Any other success cancels this share of one.
 const OUTLIERS_MIN: f64 = 3.0;
 const CANCELLED_SHARE: f64 = 0.15;
@@ -48,7 +50,7 @@ impl Rise {
 
         // Equally slow deliveries of the reference may still be in flight.
         let reference_age = success.now.saturating_sub(self.reference_start);
-        if reference_age.as_secs_f64() < OUTLIER_FACTOR * success.took.as_secs_f64() {
+        if reference_age.as_secs_f64() < REFERENCE_AGE_FACTOR * success.took.as_secs_f64() {
             return false;
         }
 

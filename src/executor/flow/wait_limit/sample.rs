@@ -10,14 +10,20 @@ use std::time::Duration;
 use super::Ending;
 use crate::bugs::{self, Bug};
 
-/// A sample has at least this many results. It grows up to the maximum while its error is large.
-const SIZE_MIN: u32 = 12;
+/// A sample needs as many results as there are deliveries in flight, within these bounds.
+const SIZE_MIN: u32 = 6;
+const SIZE_ENOUGH: u32 = 12;
+/// It grows up to this size while its error is large.
 const SIZE_MAX: u32 = 32;
 /// Its standard error counts as large above this share of its mean, plus this time.
 const ERROR_SHARE: f64 = 0.15;
 const ERROR_MARGIN: Duration = Duration::from_millis(30);
 /// It spans a round trip, and at least this time.
 const LENGTH_MIN: Duration = Duration::from_secs(1);
+/// If its mean exceeds that of its results by this factor, the slow deliveries are still in flight, as they are at
+/// the weakest of several backends. It then spans this many round trips.
+const INCOMPLETE_FACTOR: f64 = 1.5;
+const INCOMPLETE_ROUNDS: f64 = 3.0;
 /// Timeouts are frequent from this many among the last 128 results. Slow jobs time out in shorter waves.
 const FREQUENT_TIMEOUTS: u32 = 28;
 /// The latencies of this many results are kept, across samples.
@@ -26,7 +32,7 @@ const REMEMBERED_RESULTS: usize = 64;
 const PACE_FACTOR: f64 = 0.9;
 /// The weight of a sample in the usual variance, and of a result in the recent pace.
 const SAMPLE_WEIGHT: f64 = 0.15;
-const RESULT_WEIGHT: f64 = 0.06;
+const RESULT_WEIGHT: f64 = 0.04;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
@@ -90,9 +96,13 @@ impl Tally {
         self.squares += took.as_secs_f64().powi(2);
     }
 
+    fn mean_of_returned(&self) -> f64 {
+        self.sum / f64::from(self.count)
+    }
+
     /// Equally long jobs end in waves, which makes the pace uneven, so it counts for at most `longest`.
     fn mean(&self, longest: Duration) -> f64 {
-        let mean = self.sum / f64::from(self.count);
+        let mean = self.mean_of_returned();
         if bugs::on(Bug::QuickBackendHidesQueue) {
             return mean;
         }
@@ -140,9 +150,13 @@ impl Sampler {
         self.since = None;
     }
 
+    /// Begins a sample with a delivery that starts now, unless one has begun.
+    pub fn begin(&mut self, now: Duration) {
+        self.since.get_or_insert(now);
+    }
+
     /// Records the start of a delivery that meets this many others.
     pub fn on_start(&mut self, others: usize, now: Duration) {
-        self.since.get_or_insert(now);
         self.advance(others as f64, now);
     }
 
@@ -188,7 +202,7 @@ impl Sampler {
         self.tally.add(ending.took, has_timed_out);
 
         let length = ending.now.saturating_sub(since.max(self.last_sample));
-        if !self.is_complete(length) {
+        if !self.is_complete(length, ending.in_flight) {
             return None;
         }
 
@@ -199,7 +213,7 @@ impl Sampler {
         let variance = tally.variance().max(self.usual_variance);
         Some(Sample {
             mean: Duration::from_secs_f64(tally.mean(self.longest)),
-            mean_of_returned: Duration::from_secs_f64(tally.sum / f64::from(tally.count)),
+            mean_of_returned: Duration::from_secs_f64(tally.mean_of_returned()),
             error: Duration::from_secs_f64((variance / f64::from(tally.count)).sqrt()),
             fastest: tally.fastest,
             timeouts: tally.timeouts,
@@ -208,14 +222,23 @@ impl Sampler {
         })
     }
 
-    fn is_complete(&self, length: Duration) -> bool {
-        if self.tally.count < SIZE_MIN || length < LENGTH_MIN {
+    fn is_complete(&self, length: Duration, in_flight: u32) -> bool {
+        if self.tally.count < in_flight.clamp(SIZE_MIN, SIZE_ENOUGH) || length < LENGTH_MIN {
             return false;
         }
 
         let mean = self.tally.mean(self.longest);
+        let lacks_slow_results = mean > INCOMPLETE_FACTOR * self.tally.mean_of_returned()
+            && self.tally.timeouts == 0
+            && !bugs::on(Bug::SampleLacksSlowBackend);
+        let rounds = if lacks_slow_results {
+            INCOMPLETE_ROUNDS
+        } else {
+            1.0
+        };
+
         let error = (self.usual_variance / f64::from(self.tally.count)).sqrt();
         let is_exact = error < ERROR_SHARE * mean + ERROR_MARGIN.as_secs_f64();
-        length.as_secs_f64() >= mean && (is_exact || self.tally.count >= SIZE_MAX)
+        length.as_secs_f64() >= rounds * mean && (is_exact || self.tally.count >= SIZE_MAX)
     }
 }

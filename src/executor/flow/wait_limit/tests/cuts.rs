@@ -1,84 +1,6 @@
-//! How the limit is cut, undone and raised once a queue has shown.
+//! How the limit is cut and undone once a queue has shown.
 
 use super::*;
-
-/// A path whose jobs take 200 ms without a queue. Times are in milliseconds.
-struct Path {
-    limit: WaitLimit,
-    has_rivals: bool,
-    now: u64,
-}
-
-impl Path {
-    fn new(queue: Queue) -> Path {
-        Path {
-            limit: WaitLimit {
-                queue,
-                lowest_latency: millis(200),
-                highest_latency: millis(60_000),
-                timeout: LONG_TIMEOUT,
-                ..unlimited()
-            },
-            has_rivals: false,
-            now: 0,
-        }
-    }
-
-    fn suspected() -> Path {
-        Path::new(Queue::Suspected)
-    }
-
-    /// Returns a path that has been cut to nine, with the effect that this has on four workers.
-    fn limited() -> Path {
-        let mut path = Path::suspected();
-        path.round(2_800, &[2_600]);
-        assert_eq!(path.round(450, &[250]), Some(9));
-
-        path.limit.guests = Guests::default();
-        path
-    }
-
-    fn size(&self) -> Option<u32> {
-        self.limit.size(millis(self.now))
-    }
-
-    /// Completes a sample with this latency, beside guests with these waits. Returns the size.
-    fn round(&mut self, latency: u64, waits: &[u64]) -> Option<u32> {
-        self.complete(sample(latency), waits)
-    }
-
-    fn complete(&mut self, sample: Sample, waits: &[u64]) -> Option<u32> {
-        let in_flight = self.size().unwrap_or(SLOTS).min(SLOTS);
-        self.limit.on_start(0, millis(self.now));
-        for wait in waits {
-            self.limit.guests.record(Some(guest(self.now + 1, *wait)));
-            self.now += 1 + wait;
-        }
-
-        let took = sample.mean.as_millis() as u64;
-        self.now += took.saturating_sub(waits.iter().sum());
-        self.limit.last_success = millis(self.now);
-        let ending = Ending {
-            has_rivals: self.has_rivals,
-            ..ending(took, in_flight, self.now)
-        };
-        self.limit.sampler = Sampler::default();
-        self.limit.sampler.record(ending, false);
-
-        self.limit.adjust(sample, ending);
-        self.size()
-    }
-
-    /// Returns how many rounds it takes until there is a cut.
-    fn rounds_until_cut(&mut self, latency: u64, wait: u64) -> usize {
-        let is_cut = |_: &usize| {
-            self.limit.queue = self.limit.queue.max(Queue::Suspected);
-            let size = self.size().unwrap_or(SLOTS);
-            self.round(latency, &[wait]).is_some_and(|new| new < size)
-        };
-        (1..1_000).find(is_cut).unwrap()
-    }
-}
 
 #[test]
 fn wait_of_over_half_a_second_is_cut_to_a_quarter() {
@@ -320,6 +242,86 @@ fn cuts_count_as_useless_only_once_they_have_taken_two_fifths_together() {
 }
 
 #[test]
+fn cuts_must_take_70_percent_to_count_as_useless_while_timeouts_are_frequent() {
+    let is_cut_further = |wait| {
+        let mut path = Path::suspected();
+        let size = path.round(2_000, &[wait]);
+
+        let timeouts = Sample {
+            timeouts: 6,
+            are_timeouts_frequent: true,
+            ..sample(2_000)
+        };
+        path.complete(timeouts, &[wait]) < size
+    };
+
+    assert!(is_cut_further(1_650));
+    assert!(!is_cut_further(1_700));
+}
+
+#[test]
+fn useless_cut_leaves_the_suspicion_if_the_latency_has_fallen_by_a_tenth() {
+    let queue_after = |latency| {
+        let mut path = Path::suspected();
+        path.round(2_000, &[1_250]);
+        while path.round(latency, &[]).is_some() {}
+        path.limit.queue
+    };
+
+    assert_eq!(queue_after(1_799), Queue::Suspected);
+    assert_eq!(queue_after(1_801), Queue::Unseen);
+}
+
+#[test]
+fn frequent_timeouts_end_a_pause_unless_there_were_some_under_the_cut() {
+    let allows_cut = |had_timeouts| {
+        let mut pause = Pause::default();
+        pause.start_long(millis(1_000), had_timeouts, Duration::ZERO);
+        pause.on_frequent_timeouts();
+        pause.allows_cut(millis(1_000), millis(1))
+    };
+
+    assert!(allows_cut(false));
+    assert!(!allows_cut(true));
+}
+
+#[test]
+fn limit_is_cut_whatever_it_has_learned_once_slow_results_add_an_eighth_of_the_timeout() {
+    let size_after = |slow_results| {
+        let mut path = Path::limited();
+        path.limit.timeout = TIMEOUT;
+        path.limit.limit.as_mut().unwrap().own_latency = Some(millis(2_000));
+
+        for index in 0..64 {
+            let took = if index < slow_results { 5_000 } else { 4_999 };
+            path.limit.sampler.record(ending(took, 9, path.now), false);
+        }
+        path.limit.adjust(sample(3_000), ending(3_000, 9, path.now));
+        path.size()
+    };
+
+    assert_eq!(size_after(16), Some(9));
+    assert_eq!(size_after(17), Some(5));
+}
+
+#[test]
+fn delay_of_a_guest_needs_a_success_that_has_taken_half_as_long() {
+    let is_cut = |highest| {
+        let mut path = Path::suspected();
+        path.limit.highest_latency = millis(highest);
+
+        let hanging = Sample {
+            fastest: millis(200),
+            ..sample(3_000)
+        };
+        path.complete(hanging, &[2_000]).is_some()
+    };
+
+    assert!(is_cut(1_000));
+    assert!(!is_cut(999));
+}
+
+#[test]
 fn useless_limits_are_32_to_512_round_trips_apart() {
     let mut path = Path::suspected();
 
@@ -357,7 +359,7 @@ fn useless_cut_beside_rivals_only_doubles_the_limit_for_four_round_trips() {
     };
 
     assert_eq!(undo(true), ([3, 3, 6], 4));
-    assert_eq!(undo(false), ([3, 9, 11], 31));
+    assert_eq!(undo(false), ([3, 9, 14], 31));
 }
 
 #[test]
@@ -386,70 +388,6 @@ fn deliveries_that_a_success_has_overtaken_without_a_wait_no_longer_count() {
 
     assert_eq!(size_after(1_701, 14_999, 324, 10), Some(9));
     assert_eq!(size_after(1_701, 15_000, 324, 10), Some(19));
-}
-
-#[test]
-fn limit_grows_ever_faster_without_a_queue_until_it_ends() {
-    let mut path = Path::limited();
-
-    let sizes = [(); 10].map(|()| path.round(200, &[]).unwrap());
-    assert_eq!(sizes, [10, 12, 14, 17, 21, 26, 32, 40, 50, 62]);
-    assert_eq!(path.round(200, &[]), None);
-}
-
-#[test]
-fn limit_grows_until_the_latency_has_risen_by_125_milliseconds_and_a_tenth() {
-    assert_eq!(Path::limited().round(361, &[]), Some(10));
-    assert_eq!(Path::limited().round(362, &[]), Some(9));
-}
-
-#[test]
-fn limit_grows_again_after_20_seconds() {
-    let mut path = Path::limited();
-    let cut_at = 2_801;
-
-    while path.round(500, &[]) == Some(9) {}
-    assert_eq!((path.now - cut_at) / 1_000, 20);
-}
-
-#[test]
-fn limit_grows_again_after_five_guests_with_a_mean_delay_below_100_milliseconds() {
-    let size_after = |waits: &[u64]| {
-        let mut path = Path::suspected();
-        assert_eq!(path.round(2_800, &[2_600]), Some(9));
-        path.round(900, waits)
-    };
-
-    assert_eq!(size_after(&[99; 5]), Some(11));
-    assert_eq!(size_after(&[101; 5]), Some(9));
-    assert_eq!(size_after(&[99; 4]), Some(9));
-}
-
-#[test]
-fn long_delay_that_the_path_confirms_restrains_growth_for_ten_seconds() {
-    let step = |slow_result, delays: &[u64], since: u64| {
-        let mut limit = Path::limited().limit;
-        limit.limit.as_mut().unwrap().size = 40;
-        limit.on_start(0, Duration::ZERO);
-        for (index, delay) in (0..).zip(delays) {
-            limit
-                .guests
-                .record(Some(guest(4_000 + 1_000 * index, *delay)));
-        }
-        limit.guests.take_waits(Duration::ZERO);
-
-        let end = ending(slow_result, 40, 4_501 + since);
-        limit.sampler = Sampler::default();
-        limit.sampler.record(end, false);
-        limit.adjust(sample(300), end);
-        limit.limit.unwrap().size - 40
-    };
-
-    assert_eq!(step(501, &[501], 9_999), 0);
-    assert_eq!(step(501, &[501, 0, 0], 9_999), 1);
-    assert_eq!(step(501, &[501], 10_000), 3);
-    assert_eq!(step(500, &[501], 0), 3);
-    assert_eq!(step(501, &[500], 0), 3);
 }
 
 #[test]

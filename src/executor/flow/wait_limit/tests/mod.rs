@@ -1,8 +1,12 @@
 //! Reaches each threshold of the limit. The isolation check tests how they work together.
 
 mod cuts;
+mod growth;
+mod lead;
+mod path;
 mod signs;
 
+use self::path::Path;
 use super::sample::Sample;
 use super::*;
 use crate::executor::flow::key::ScopeId;
@@ -146,23 +150,60 @@ fn first_sample(
 }
 
 #[test]
-fn sample_has_12_to_32_results_and_spans_a_second_and_a_round_trip() {
-    let size = |latencies: &[u64], interval| {
+fn sample_has_6_to_32_results_and_spans_a_second_and_a_round_trip() {
+    let size = |latencies: &[u64], in_flight, interval| {
         let mut now = 100_000;
         let mut sampler = Sampler::new(millis(now));
-        sampler.on_start(0, millis(now));
+        sampler.begin(millis(now));
         now += 10_000;
         sampler.on_start(0, millis(now));
 
-        let sizes =
-            [(); 20].map(|()| first_sample(&mut sampler, latencies, 1, interval, &mut now).1);
+        let sizes = [(); 20]
+            .map(|()| first_sample(&mut sampler, latencies, in_flight, interval, &mut now).1);
         sizes[19]
     };
 
-    assert_eq!(size(&[200], 100), 12);
-    assert_eq!(size(&[200], 10), 100);
-    assert_eq!(size(&[2_000], 100), 20);
-    assert_eq!(size(&[10, 10, 10, 3_000], 200), 32);
+    assert_eq!(size(&[500], 1, 500), 6);
+    assert_eq!(size(&[500], 9, 500), 9);
+    assert_eq!(size(&[500], 13, 500), 12);
+    assert_eq!(size(&[200], 1, 10), 100);
+    assert_eq!(size(&[2_000], 1, 100), 20);
+    assert_eq!(size(&[10, 10, 10, 3_000], 1, 200), 32);
+}
+
+#[test]
+fn sample_spans_three_round_trips_if_its_mean_is_over_one_and_a_half_times_that_of_its_results() {
+    let length = |took| {
+        let mut now = 100_000;
+        let mut sampler = Sampler::new(millis(now));
+        sampler.record(ending(1_500, SLOTS, now), false);
+        sampler.begin(millis(now));
+
+        first_sample(&mut sampler, &[took], SLOTS, 50, &mut now);
+        now - 100_000
+    };
+
+    assert_eq!(length(1_001), 1_600);
+    assert_eq!(length(999), 4_500);
+}
+
+#[test]
+fn delivery_that_passes_the_limit_does_not_begin_a_sample() {
+    let completes_sample = |others| {
+        let mut limit = unlimited();
+        limit.limit = Some(Limit::new(4, Duration::ZERO, Duration::ZERO));
+        limit.on_start(others, Duration::ZERO);
+
+        (0..12).any(|_| {
+            limit
+                .sampler
+                .record(ending(1_000, 1, 2_000), false)
+                .is_some()
+        })
+    };
+
+    assert!(completes_sample(3));
+    assert!(!completes_sample(4));
 }
 
 #[test]
@@ -172,7 +213,7 @@ fn sample_includes_the_deliveries_in_flight_up_to_the_slowest_result() {
         let mut sampler = Sampler::new(millis(now));
         sampler.record(ending(slowest, SLOTS, now), false);
 
-        sampler.on_start(0, millis(now));
+        sampler.begin(millis(now));
         let (sample, _) = first_sample(&mut sampler, &[50], SLOTS, 50, &mut now);
         assert_eq!(sample.mean_of_returned.as_secs_f32(), 0.05);
         sample.mean.as_secs_f32()
@@ -202,13 +243,13 @@ fn timeouts_are_frequent_from_28_of_the_last_128_results() {
             sampler.record(result, has_timed_out);
         }
 
-        // The sample adds a timeout and eleven successes.
-        sampler.on_start(0, Duration::ZERO);
+        // The sample adds a timeout and five successes.
+        sampler.begin(Duration::ZERO);
         let sample = (0..12).find_map(|index| sampler.record(result, index == 0));
         sample.unwrap().are_timeouts_frequent
     };
 
-    assert!(are_frequent(27, 89));
-    assert!(!are_frequent(27, 90));
+    assert!(are_frequent(27, 95));
+    assert!(!are_frequent(27, 96));
     assert!(!are_frequent(26, 0));
 }

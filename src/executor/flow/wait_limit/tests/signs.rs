@@ -85,6 +85,12 @@ fn three_successes_that_are_clearly_slower_than_the_first_24_show_a_rise() {
 }
 
 #[test]
+fn such_a_success_must_end_a_tenth_of_its_latency_later_than_an_equally_slow_one_of_the_24() {
+    assert_eq!(successes_until_rise(24, &[9_090]), Some(3));
+    assert_eq!(successes_until_rise(24, &[9_092]), None);
+}
+
+#[test]
 fn seven_ordinary_successes_cancel_a_slow_one() {
     let with_ordinary = |count| [vec![2_000], vec![200; count]].concat();
 
