@@ -164,6 +164,9 @@ impl Executor {
     /// Lets the executor send attempts to other nodes. Until this is called, all attempts run
     /// locally.
     pub fn set_remote_nodes(&self, remote_nodes: Arc<dyn RemoteNodes>) {
+        let share_host = remote_nodes.share_host();
+        self.context.lock().flows.set_peers_share_host(share_host);
+
         // Ignore the "already set" error: this is called only once, after the node has joined the
         // cluster.
         let _ = self.context.remote_nodes.set(remote_nodes);

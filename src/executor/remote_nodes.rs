@@ -13,6 +13,10 @@ pub trait RemoteNodes: Send + Sync + 'static {
     fn has_peers(&self) -> bool {
         self.cluster_view().live.len() > 1
     }
+    /// Returns whether a loopback address leads all nodes to the same host.
+    fn share_host(&self) -> bool {
+        false
+    }
     /// Passes a message to [`ExecutorHooks::on_announcement`] on the other nodes that can be reached.
     ///
     /// [`ExecutorHooks::on_announcement`]: crate::raft::ExecutorHooks::on_announcement

@@ -55,19 +55,28 @@ pub(super) fn state_reader(
 
 /// Gives the executor access to the other nodes. The reference is weak because the cluster owns the
 /// executor.
-pub(super) struct RemoteNodesAdapter(pub(super) WeakCluster);
+pub(super) struct RemoteNodesAdapter {
+    pub cluster: WeakCluster,
+    /// Whether the peers reach this node at a loopback address.
+    pub share_host: bool,
+}
 
 impl RemoteNodes for RemoteNodesAdapter {
     fn cluster_view(&self) -> LiveNodes {
-        self.0
+        self.cluster
             .upgrade()
             .map_or_else(LiveNodes::default, |c| c.live_nodes())
     }
     fn has_peers(&self) -> bool {
-        self.0.upgrade().is_some_and(|cluster| cluster.has_peers())
+        self.cluster
+            .upgrade()
+            .is_some_and(|cluster| cluster.has_peers())
+    }
+    fn share_host(&self) -> bool {
+        self.share_host
     }
     fn announce(&self, message: Vec<u8>) -> BoxFuture<'static, ()> {
-        let cluster = self.0.upgrade();
+        let cluster = self.cluster.upgrade();
         async move {
             if let Some(cluster) = cluster {
                 cluster.announce(message).await;
@@ -80,7 +89,7 @@ impl RemoteNodes for RemoteNodesAdapter {
         node: NodeId,
         attempt: RemoteAttempt,
     ) -> BoxFuture<'static, RemoteResult> {
-        let cluster = self.0.upgrade();
+        let cluster = self.cluster.upgrade();
         async move {
             match cluster {
                 Some(cluster) => cluster.remote_attempt(node, attempt).await,

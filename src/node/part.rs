@@ -4,6 +4,7 @@
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -67,6 +68,8 @@ impl Part {
         let (outcomes, inbox) = tokio::sync::mpsc::channel(outcome_proposer::CHANNEL_CAPACITY);
         let clock = options.clock.clone();
         let fault = options.fault.clone();
+        let peer_address = options.peer_address.parse::<SocketAddr>();
+        let share_host = peer_address.is_ok_and(|address| address.ip().is_loopback());
         let queue_clock = clock.clone();
         let tracer = adapters::attempt_tracer(&settings);
         let running = raft::start(
@@ -88,7 +91,10 @@ impl Part {
         let executor = slot.get().cloned();
         let executor = executor.context("the executor was not started")?;
         executor.watch_timer(cluster.loops().watch(ControlLoop::Delivery));
-        executor.set_remote_nodes(Arc::new(adapters::RemoteNodesAdapter(cluster.downgrade())));
+        executor.set_remote_nodes(Arc::new(adapters::RemoteNodesAdapter {
+            cluster: cluster.downgrade(),
+            share_host,
+        }));
         let stop_queue_owner = CancellationToken::new();
         let queue_owner =
             queue::start_owner(&cluster, queue_clock, tracer, stop_queue_owner.clone());

@@ -267,7 +267,7 @@ impl Cluster {
         self.0.peers.has_peers()
     }
 
-    /// Passes a message to the executors of the other live nodes.
+    /// Passes a message to the executors of the other nodes.
     pub(crate) async fn announce(&self, message: Vec<u8>) {
         self.0.forward.announce(message).await;
     }

@@ -191,6 +191,19 @@ impl PeerClient {
         })
     }
 
+    /// Queues a typed request, and discards its response.
+    pub(crate) async fn notify(
+        &self,
+        to: (NodeId, &str),
+        kind: u8,
+        message: &impl Encode,
+        timeout: Duration,
+    ) -> Result<(), CallError> {
+        let class = kind::connection_class(kind);
+        let body = encode(message).into();
+        self.send(to, class, kind, body, timeout).await.map(drop)
+    }
+
     /// Tests whether a member accepts a new connection. A rejection is `PermissionDenied`.
     pub(crate) async fn test_handshake(&self, to: NodeId, address: &str) -> io::Result<()> {
         let address = self.resolve(to, address);

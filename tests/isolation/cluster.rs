@@ -83,12 +83,15 @@ impl Clock for SimulatedClock {
     }
 }
 
-/// All executors, and the one that uses this value.
-struct Peers(Weak<Vec<Executor>>, NodeId);
+struct Peers {
+    executors: Weak<Vec<Executor>>,
+    /// The node that uses this value.
+    node: NodeId,
+}
 
 impl RemoteNodes for Peers {
     fn cluster_view(&self) -> LiveNodes {
-        let executors = self.0.upgrade().unwrap_or_default();
+        let executors = self.executors.upgrade().unwrap_or_default();
         let live = executors.iter().zip(1..).map(|(executor, node)| LiveNode {
             node,
             load: executor.load(),
@@ -101,11 +104,11 @@ impl RemoteNodes for Peers {
     }
 
     fn has_peers(&self) -> bool {
-        self.0.upgrade().is_some_and(|all| all.len() > 1)
+        self.executors.upgrade().is_some_and(|all| all.len() > 1)
     }
 
     fn announce(&self, message: Vec<u8>) -> BoxFuture<'static, ()> {
-        let (executors, sender) = (self.0.upgrade().unwrap_or_default(), self.1);
+        let (executors, sender) = (self.executors.upgrade().unwrap_or_default(), self.node);
         Box::pin(async move {
             sleep(ANNOUNCEMENT_DELAY).await;
             for (executor, _) in executors
@@ -123,7 +126,7 @@ impl RemoteNodes for Peers {
         node: NodeId,
         attempt: RemoteAttempt,
     ) -> BoxFuture<'static, RemoteResult> {
-        let executor = self.0.upgrade().unwrap()[node as usize - 1].clone();
+        let executor = self.executors.upgrade().unwrap()[node as usize - 1].clone();
         Box::pin(async move {
             match executor.remote_attempt(attempt).await {
                 Ok(Some(outcome)) => RemoteResult::Finished(outcome),
@@ -169,7 +172,10 @@ impl Cluster {
             (1..=workload.nodes + spare_nodes).map(start_executor),
         ));
         for (executor, node) in executors.iter().zip(1..) {
-            executor.set_remote_nodes(Arc::new(Peers(Arc::downgrade(&executors), node)));
+            executor.set_remote_nodes(Arc::new(Peers {
+                executors: Arc::downgrade(&executors),
+                node,
+            }));
             executor.renew_lease(Duration::from_millis(2 * workload.duration));
         }
 

@@ -1,5 +1,7 @@
 //! Orders beside a mailing, at a few workers whose queue is too long to reject anything.
 
+use std::ops::Range;
+
 use horolog::model::NodeId;
 
 use crate::case::{Case, Verdict, require};
@@ -368,24 +370,55 @@ pub fn check_cluster_with_new_orders(case: &mut Case) -> Verdict {
 
 /// The URL leads each node to a receiver of its own, and one of those has too few workers.
 pub fn check_sidecars(case: &mut Case) -> Verdict {
-    let workers: &[u64] = case.pick(&[&[1, 64, 64][..], &[64, 64, 2]]);
-    let [mailing, _] = streams(case, 64, 300);
+    let workers: &[u64] = case.pick(&[&[2, 64, 64][..], &[64, 64, 4]]);
+    let latency = case.pick(&[300, 700]);
+    let [mailing, _] = streams(case, 64, latency);
     let mailing = Stream {
-        batch: 15_000,
+        batch: 3 * 64 * MINUTE / latency,
         timeout: 10 * SECOND,
         capacity: Some(Capacity::Sidecars(workers)),
         ..mailing
     };
 
+    require_second_node_at_full_speed(case, mailing, 10 * SECOND..40 * SECOND)
+}
+
+/// There is no queue, but the requests of one node hang for a while, as they do if it is frozen.
+pub fn check_node_whose_requests_hang(case: &mut Case) -> Verdict {
+    let [mailing, _] = mailing_and_orders(3 * 64, 5 * SECOND);
+    let start = 15 * SECOND + case.below(5 * SECOND);
+    let mailing = Stream {
+        capacity: None,
+        timeout: 10 * SECOND,
+        latency: Latency::Between {
+            shortest: case.pick(&[1, 3]) * SECOND,
+            longest: 7 * SECOND,
+        },
+        fault: Some(Fault {
+            failure: Failure::Hang,
+            affects: Affected::Node(case.pick(&[1, 3])),
+            period: start..start + 10 * SECOND,
+        }),
+        ..mailing
+    };
+    require_second_node_at_full_speed(case, mailing, 10 * SECOND..MINUTE)
+}
+
+fn require_second_node_at_full_speed(
+    case: &mut Case,
+    mailing: Stream,
+    period: Range<u64>,
+) -> Verdict {
     let tasks = run(case, [mailing], 3);
     let requests = tasks[0].iter().flat_map(|task| &task.requests);
-    let period = 15 * SECOND..25 * SECOND;
     let busy_time: u64 = requests
         .filter(|request| request.node == 2 && period.contains(&request.start))
         .map(|request| request.end - request.start)
         .sum();
 
     let in_flight = busy_time / (period.end - period.start);
+
+    // A node may try the limit for a few seconds.
     require!(in_flight >= 50, "a node had {in_flight} in flight");
     Ok(())
 }

@@ -1357,3 +1357,8 @@ fn long_queue_at_one_sidecar_does_not_limit_the_other_nodes() {
 fn queue_of_the_weakest_backend_stays_short_during_a_long_mailing() {
     check_seeds(1, unequal_backends::check_long_mailing);
 }
+
+#[test]
+fn timeouts_of_one_node_do_not_limit_the_others() {
+    check_seeds(2, long_queue::check_node_whose_requests_hang);
+}

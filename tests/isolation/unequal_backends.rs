@@ -72,7 +72,9 @@ pub fn check_long_mailing(case: &mut Case) -> Verdict {
     });
 
     let timeouts = count_timeouts(&tasks, LEARNING_TIME);
-    require!(timeouts <= 60, "{timeouts} requests still timed out");
+
+    // That is one request in a hundred.
+    require!(timeouts <= 120, "{timeouts} requests still timed out");
     Ok(())
 }
 

@@ -94,7 +94,8 @@ fn cluster_uses_one_oauth2_token() {
     assert_eq!(receiver.seen("/token").len(), 1);
 }
 
-/// The third node's requests never wait, so it has no reason of its own to hold any back.
+/// The third node's requests are slow but never wait, so it shows a limit only if it has heard of one.
+/// It leaves that limit again after two samples.
 #[test]
 fn node_adopts_the_limit_that_others_have_found_for_a_long_queue() {
     let cluster = Cluster::new(3).start();

@@ -96,9 +96,11 @@ impl AcceptQueue {
         self.unanswered >= START_TIMEOUTS && now < self.last_unanswered + 2 * self.timeout
     }
 
-    /// Returns the same, unless a later connection has been accepted before them, as a load balancer would.
+    /// Returns whether recent new connections may have timed out in an accept queue. They have not if a later one
+    /// has been served, as happens behind a load balancer with a weak backend.
     pub fn may_be_long(&self, now: Duration) -> bool {
-        let was_skipped = self.on_new.started + self.timeout > self.first_unanswered + BURST
+        let first_started = self.first_unanswered.saturating_sub(self.timeout);
+        let was_skipped = self.on_new.started > first_started + BURST
             && !bugs::on(Bug::WeakBackendTakenForAcceptQueue);
         self.is_unanswered(now) && !was_skipped
     }

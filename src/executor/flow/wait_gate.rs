@@ -1,5 +1,6 @@
 //! The gate at which a backlog waits so that its receiver's queue stays short (`wait_limit/`).
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
@@ -36,6 +37,13 @@ fn is_short_of_connections(origin: &Scope, now: Duration) -> bool {
     };
     (queue.limit(now).is_some() || queue.may_be_long(now))
         && !bugs::on(Bug::WaitLimitClosesConnections)
+}
+
+/// Returns whether an origin such as `http://localhost:80` is on the host that sends to it.
+fn is_loopback(origin: &str) -> bool {
+    let authority = origin.split_once("://").map_or("", |(_, rest)| rest);
+    let host = authority.rsplit_once(':').map_or("", |(host, _)| host);
+    matches!(host, "localhost" | "[::1]") || host.parse().is_ok_and(|ip: Ipv4Addr| ip.is_loopback())
 }
 
 impl Gates {
@@ -98,14 +106,24 @@ impl Flows {
         self.announcements = Some(sender);
     }
 
+    pub fn set_peers_share_host(&mut self, share_host: bool) {
+        self.gates.peers_share_host = share_host;
+    }
+
     /// Applies another node's announcement. `wins_ties` says whether that node goes before this one.
     pub fn follow(&mut self, announcement: Announcement, wins_ties: bool, now: Duration) {
         let path = ScopeId(announcement.path);
-        let scope = self.gates.scopes.get_mut(&path);
-        let Some(limit) = scope.and_then(|scope| scope.wait_limit.as_mut()) else {
+        let Some(scope) = self.gates.scopes.get_mut(&path) else {
             return;
         };
-        limit.follow(announcement.decision, wins_ties, now);
+        if let Some(limit) = &mut scope.wait_limit {
+            limit.follow(
+                announcement.decision,
+                wins_ties,
+                scope.in_flight as u32,
+                now,
+            );
+        }
 
         for is_main_line in [false, true] {
             self.wake(GateId {
@@ -157,13 +175,19 @@ impl Flows {
             return;
         }
 
+        // Each node has a sidecar of its own there, which may or may not pass requests on to a common receiver.
+        let has_peers = self.gates.has_peers;
+        let decides_alone = has_peers
+            && ((!self.gates.peers_share_host && is_loopback(&key.target))
+                || bugs::on(Bug::NodesCutAlone));
+
         let guest = guest_for(key, path, origin, took).filter(|_| is_late);
         let ending = Ending {
             took,
             in_flight: path.in_flight as u32,
             is_late,
             is_blameless: guest.is_none() && is_blameless(path, origin),
-            has_rivals: is_beside_backlog(path, origin),
+            has_rivals: decides_alone || is_beside_backlog(path, origin),
             now,
         };
         let last_success = path.controller.last_success;
@@ -178,9 +202,9 @@ impl Flows {
             _ => limit.on_error(ending),
         }
 
-        if self.gates.has_peers
+        if has_peers
+            && !decides_alone
             && let Some(sender) = &self.announcements
-            && !bugs::on(Bug::NodesCutAlone)
             && let Some(decision) = limit.announce(ending.in_flight, now)
         {
             let path = key.path().0;
@@ -244,4 +268,27 @@ fn guest_for(key: &FlowKey, path: &Scope, origin: &Scope, took: Duration) -> Opt
         return None;
     }
     Some(guest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loopback_origins_are_recognised() {
+        for origin in [
+            "http://localhost:80",
+            "http://127.0.0.2:3500",
+            "https://[::1]:443",
+        ] {
+            assert!(is_loopback(origin), "{origin}");
+        }
+        for origin in [
+            "http://127.example:80",
+            "http://10.0.0.1:80",
+            "handler:localhost",
+        ] {
+            assert!(!is_loopback(origin), "{origin}");
+        }
+    }
 }

@@ -268,6 +268,21 @@ impl Replica {
         self.client.request(to, kind, body, timeout).await
     }
 
+    /// Sends a request to a member if possible, and ignores the response. Unlike a request that times
+    /// out, this does not close the connection of a member that has stalled briefly.
+    pub(crate) async fn notify(
+        &self,
+        node: NodeId,
+        kind: u8,
+        body: &impl Encode,
+        timeout: Duration,
+    ) {
+        if let Some(member) = self.members().remove(&node) {
+            let to = (node, member.peer.as_str());
+            let _ = self.client.notify(to, kind, body, timeout).await;
+        }
+    }
+
     /// Like [`Replica::request`], but treats the request as lost soon after another node has replaced
     /// `leader`. A leader that is frozen or cut off never closes the connection.
     pub(crate) async fn request_to_leader<A: Decode<()>>(

@@ -5,19 +5,17 @@ use std::time::Duration;
 use super::Forwarder;
 use crate::rpc::kind;
 
-/// A node that has stalled delays the next message to the others by this much.
-const TIMEOUT: Duration = Duration::from_millis(250);
+/// How long it may take to connect to a node. The next message to all others waits meanwhile.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Forwarder {
-    /// Ignores failures: announcements are repeated, and a node of an earlier release does without them.
+    /// Awaits no responses: announcements are repeated, and a node of an earlier release does without them.
     pub(crate) async fn announce(&self, message: Vec<u8>) {
-        let live = self.peers.live_nodes().live.into_iter();
-        let others = live.filter(|other| other.node != self.ctx.node);
-
-        let requests = others.map(|other| {
+        let peers = self.peers.responsive_peers().into_iter();
+        let sent = peers.map(|node| {
             self.replica
-                .request::<()>(other.node, kind::ANNOUNCEMENT, &message, TIMEOUT)
+                .notify(node, kind::ANNOUNCEMENT, &message, CONNECT_TIMEOUT)
         });
-        futures::future::join_all(requests).await;
+        futures::future::join_all(sent).await;
     }
 }

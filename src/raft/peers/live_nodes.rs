@@ -29,6 +29,19 @@ pub struct LiveNodes {
 }
 
 impl Peers {
+    /// Returns the other members that have reported lately, including those that are draining.
+    pub(crate) fn responsive_peers(&self) -> Vec<NodeId> {
+        let now = self.ctx.now();
+        let lease = self.ctx.timing.waits().owner_lease();
+        let is_responsive = |node: &NodeId| {
+            let silence = self.registry.time_since_report(*node, now);
+            *node != self.ctx.node && silence.is_some_and(|silence| silence < lease)
+        };
+
+        let members = self.replica.members().into_keys();
+        members.filter(is_responsive).collect()
+    }
+
     /// Returns the leader and the nodes that are available to deliver task attempts.
     pub(crate) fn live_nodes(&self) -> LiveNodes {
         let now = self.ctx.now();

@@ -139,6 +139,8 @@ pub(super) struct Gates {
     sweep_at: usize,
     /// Whether other nodes send to the same receivers.
     pub has_peers: bool,
+    /// Whether they run on this host.
+    pub peers_share_host: bool,
 }
 
 /// Returns the configured limits of a flow's key and endpoint: the scope, spacing and concurrency.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::guests::Waits;
+use super::lead::Role;
 use super::limit::{Limit, Outcome, Restraint, UNCHANGED_LATENCY_SHARE};
 use super::sample::Sample;
 use super::{Ending, Queue, WAIT_MAX, WAIT_TARGET, WaitLimit};
@@ -15,6 +16,8 @@ const OWN_WAIT_DIVISOR: u32 = 5;
 const OWN_WAIT_FACTOR_MAX: f64 = 1.5;
 /// The timeout is near if results that took over half of it add the timeout divided by this to the mean latency.
 const SLOW_PART_DIVISOR: u32 = 8;
+/// A cluster hesitates to undo a cut while its mean latency exceeds the timeout divided by this.
+const SLOW_CLUSTER_DIVISOR: u32 = 3;
 /// A cut that does not wait for a sample leaves this much more of the wait, because its estimate is rough.
 const EARLY_CUT_MARGIN: Duration = Duration::from_millis(500);
 /// A cut must take at least this share, or it would not be worth the risk.
@@ -170,21 +173,26 @@ impl WaitLimit {
         let size = in_flight.min(self.cut_size(now).unwrap_or(u32::MAX));
 
         let own_wait = self.own_wait(sample, waits);
-        if own_wait > guest_wait && self.is_close_to_timeout(own_wait) {
-            // The jobs may have become slower instead, and a trial at a tiny size would take long.
-            let mut wait = own_wait;
-            if self.limit.is_some() && sample.timeouts == 0 {
-                wait = wait.min(WAIT_TARGET + sample.mean.mul_f64(FURTHER_CUT_MAX));
-            }
-            return self.cut(size, sample.mean, wait, now);
-        }
-
-        let has_waited = guest_wait.max(waits.longest_delay) > WAIT_MAX;
-        if !has_waited || !self.cut(size, sample.mean, guest_wait, now) {
+        let is_for_guests = own_wait <= guest_wait || !self.is_close_to_timeout(own_wait);
+        if is_for_guests && guest_wait.max(waits.longest_delay) <= WAIT_MAX {
             return false;
         }
-        if let Some(limit) = &mut self.limit {
-            limit.lower_own_latency(sample.mean.saturating_sub(guest_wait));
+
+        // The jobs may have become slower instead, and a trial at a tiny size would take long.
+        let wait = if is_for_guests { guest_wait } else { own_wait };
+        let mut believed_wait = wait;
+        if !is_for_guests && self.limit.is_some() && sample.timeouts == 0 {
+            believed_wait = wait.min(WAIT_TARGET + sample.mean.mul_f64(FURTHER_CUT_MAX));
+        }
+        if !self.cut(size, sample.mean, believed_wait, now) {
+            return false;
+        }
+
+        // The limit must not grow back to this latency.
+        if (is_for_guests || self.is_timeout_near(sample))
+            && let Some(limit) = &mut self.limit
+        {
+            limit.lower_own_latency(sample.mean.saturating_sub(wait));
         }
         true
     }
@@ -218,18 +226,18 @@ impl WaitLimit {
             return false;
         };
 
-        let has_peers = self.lead.has_peers();
-        if !limit.has_had_no_effect(sample, self.highest_latency, has_peers) || ending.has_rivals {
+        let role = self.lead.role(ending.now);
+        if !limit.check_first_cut(sample, self.highest_latency, role) {
             return false;
         }
 
         // Either this node has another receiver than the leader, or the jobs have become slower during a burst.
-        if self.lead.is_following(ending.now) {
+        if role == Role::Follower {
             if bugs::on(Bug::WaitLimitSharedAcrossReceivers) {
                 return false;
             }
             self.lead.leave(ending.now);
-        } else if limit.is_for_burst {
+        } else if limit.is_for_burst || ending.has_rivals {
             return false;
         }
 
@@ -254,20 +262,26 @@ impl WaitLimit {
             return !limit.is_on_trial();
         }
 
+        // Other nodes may have joined in since the cut, which hides some of its effect.
+        let is_slow_cluster = self.lead.role(ending.now) == Role::Leader
+            && sample.mean > self.timeout / SLOW_CLUSTER_DIVISOR;
+        let is_timeout_near = sample.are_timeouts_frequent || is_slow_cluster;
+
         let is_proven = self.queue == Queue::Proven;
-        let (latency, size_before) = match limit.judge(sample, is_proven && ending.has_rivals) {
-            Outcome::Accepted => return true,
-            Outcome::Unclear => return false,
-            Outcome::Proven => {
-                self.queue = Queue::Proven;
-                self.pause.forgive();
-                return true;
-            }
-            Outcome::Useless {
-                latency,
-                size_before,
-            } => (latency, size_before),
-        };
+        let (latency, size_before) =
+            match limit.judge(sample, is_proven && ending.has_rivals, is_timeout_near) {
+                Outcome::Accepted => return true,
+                Outcome::Unclear => return false,
+                Outcome::Proven => {
+                    self.queue = Queue::Proven;
+                    self.pause.forgive();
+                    return true;
+                }
+                Outcome::Useless {
+                    latency,
+                    size_before,
+                } => (latency, size_before),
+            };
         self.sampler.restart();
 
         // Among several backlogs, the cut of one has little effect although there is a queue.

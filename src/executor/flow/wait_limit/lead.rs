@@ -4,8 +4,8 @@
 //! node that has made the latest cut *leads*: it announces its decisions, and the others adopt them. They may
 //! cut further, for example for a guest that only they have seen, and then take the lead.
 //!
-//! A URL may lead each node to a receiver of its own, such as a sidecar. A node therefore adopts no limit while its
-//! own requests are quick, and leaves one that has not made them quicker.
+//! Even a URL that is not on the loopback interface may lead each node to a receiver of its own. A node therefore adopts no limit while its
+//! own requests are quick or only the leader's time out, and leaves one that has not made them quicker.
 //!
 //! Announcements may be lost. They are repeated, and a node that hears none goes on from the last one by itself.
 
@@ -16,6 +16,7 @@ use bincode::{Decode, Encode};
 use super::limit::{Limit, SharedLimit};
 use super::pause::SharedPause;
 use super::{Queue, WAIT_MAX, WaitLimit};
+use crate::bugs::{self, Bug};
 
 /// While its limit is reached, a leader repeats its decision with the first result after this time.
 const REPEAT_AFTER: Duration = Duration::from_millis(250);
@@ -34,36 +35,50 @@ pub(in crate::executor::flow) struct Decision {
     pause: SharedPause,
     /// A node whose burst has arrived behind the others has never seen how quick the jobs can be.
     lowest_latency: Duration,
+    has_timeouts: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The node has neither made nor adopted an announcement.
+    #[default]
+    Alone,
+    Leader,
+    Follower,
 }
 
 /// The latest announcement that this node has made or adopted. Times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Lead {
-    /// It rises whenever a node takes the lead, and the highest one wins.
+    /// It rises whenever a node takes the lead with a change, and the highest one wins.
     generation: u32,
-    is_own: bool,
+    /// This node's part in it, which lasts until the given time.
+    role: Role,
+    until: Duration,
     size: Option<u32>,
     announced_at: Duration,
-    until: Duration,
     alone_until: Duration,
 }
 
 impl Lead {
+    /// A follower that hears nothing more decides by itself, and so becomes a leader.
+    pub fn role(&self, now: Duration) -> Role {
+        if self.role == Role::Follower && now >= self.until {
+            return Role::Leader;
+        }
+        self.role
+    }
+
     pub fn is_following(&self, now: Duration) -> bool {
-        !self.is_own && now < self.until
+        self.role(now) == Role::Follower
     }
 
-    /// Returns whether there has been any announcement.
-    pub fn has_peers(&self) -> bool {
-        self.generation > 0
-    }
-
-    fn is_leading(&self, now: Duration) -> bool {
-        self.is_own && now < self.until
+    fn has_announced_lately(&self, now: Duration) -> bool {
+        self.role == Role::Leader && now < self.until
     }
 
     pub fn stop_following(&mut self) {
-        if !self.is_own {
+        if self.role == Role::Follower {
             self.until = Duration::ZERO;
         }
     }
@@ -82,7 +97,7 @@ impl Lead {
             return now >= self.alone_until;
         }
         if generation == self.generation {
-            return !self.is_own || wins_ties;
+            return self.role == Role::Follower || wins_ties;
         }
         generation > self.generation
     }
@@ -91,79 +106,99 @@ impl Lead {
 impl WaitLimit {
     /// Returns what to tell the other nodes after a result, if anything.
     pub fn announce(&mut self, in_flight: u32, now: Duration) -> Option<Decision> {
-        let size = self.limit.as_ref().map(|limit| limit.size);
-        let is_reached = size.is_some_and(|size| in_flight >= size);
-        let is_due = is_reached && now >= self.lead.announced_at + REPEAT_AFTER;
-        let is_silent = self.lead.is_following(now) || now < self.lead.alone_until;
-        if is_silent || (size == self.lead.size && !is_due) {
+        if self.lead.is_following(now) || now < self.lead.alone_until {
             return None;
         }
 
-        let takes_lead = !self.lead.is_leading(now);
-        let generation = self.lead.generation.saturating_add(u32::from(takes_lead));
-        self.renew_lead(generation, true, size, now);
+        let size = self.limit.as_ref().map(|limit| limit.size);
+        let has_changed = size != self.lead.size;
+        let is_reached = size.is_some_and(|size| in_flight >= size);
+        let has_just_ended = size.is_none() && self.lead.has_announced_lately(now);
+        let is_due = now >= self.lead.announced_at + REPEAT_AFTER && (is_reached || has_just_ended);
+        if !has_changed && !is_due {
+            return None;
+        }
+
+        if has_changed && !self.lead.has_announced_lately(now) {
+            self.lead.generation = self.lead.generation.saturating_add(1);
+        }
+        if has_changed || is_reached {
+            self.renew_lead(Role::Leader, size, now);
+        }
+        self.lead.announced_at = now;
 
         Some(Decision {
-            generation,
+            generation: self.lead.generation,
             queue: self.queue,
             limit: self.limit.as_ref().map(Limit::share),
             pause: self.pause.share(now),
             lowest_latency: self.lowest_latency,
+            has_timeouts: self.sampler.has_timeouts(),
         })
     }
 
-    fn renew_lead(&mut self, generation: u32, is_own: bool, size: Option<u32>, now: Duration) {
-        self.lead = Lead {
-            generation,
-            is_own,
-            size,
-            announced_at: now,
-            until: now + LEAD_MIN.max(LEAD_ROUNDS * self.round_trip),
-            alone_until: Duration::ZERO,
-        };
+    fn renew_lead(&mut self, role: Role, size: Option<u32>, now: Duration) {
+        self.lead.role = role;
+        self.lead.until = now + LEAD_MIN.max(LEAD_ROUNDS * self.round_trip);
+        self.lead.size = size;
     }
 
     /// Adopts another node's decision, unless it is outdated. `wins_ties` orders nodes that take the lead at once.
-    pub fn follow(&mut self, decision: Decision, wins_ties: bool, now: Duration) {
+    pub fn follow(&mut self, decision: Decision, wins_ties: bool, in_flight: u32, now: Duration) {
+        // If the leader's limit was useless too, that was no sign of different receivers.
         if decision.limit.is_none() {
             self.lead.alone_until = Duration::ZERO;
         }
 
-        let has_no_queue =
-            self.limit.is_none() && self.sampler.latency_at_recent_pace() <= WAIT_MAX;
-        let is_unaffected = has_no_queue && decision.limit.is_some();
-        if is_unaffected || !self.lead.yields_to(decision.generation, wins_ties, now) {
+        if self.is_unaffected(decision) || !self.lead.yields_to(decision.generation, wins_ties, now)
+        {
             return;
         }
 
         self.pause.adopt(decision.pause, now);
         self.lowest_latency = self.lowest_latency.min(decision.lowest_latency);
         match decision.limit {
-            Some(shared) => self.adopt_limit(shared, decision.queue, now),
+            Some(shared) => {
+                self.adopt_suspicion(decision.queue);
+                self.adopt_limit(shared, in_flight, now);
+            }
             None => self.adopt_end(decision.queue),
         }
 
-        let size = decision.limit.map(|limit| limit.size);
-        self.renew_lead(decision.generation, false, size, now);
+        self.lead.generation = decision.generation;
+        self.renew_lead(Role::Follower, decision.limit.map(|limit| limit.size), now);
     }
 
-    fn adopt_limit(&mut self, shared: SharedLimit, queue: Queue, now: Duration) {
+    /// Returns whether a new limit is for a trouble that this node does not have. The leader may have been frozen.
+    fn is_unaffected(&self, decision: Decision) -> bool {
+        if self.limit.is_some() || decision.limit.is_none() {
+            return false;
+        }
+
+        let is_quick = self.sampler.latency_at_recent_pace() <= WAIT_MAX;
+        let only_leader_times_out = decision.has_timeouts && !self.sampler.has_timeouts();
+        (is_quick || only_leader_times_out) && !bugs::on(Bug::WaitLimitSharedAcrossReceivers)
+    }
+
+    fn adopt_suspicion(&mut self, queue: Queue) {
         if self.queue == Queue::Unseen {
             self.rise.compare_with(self.highest_latency);
         }
         self.queue = self.queue.max(queue);
+    }
 
-        let old_size = self.limit.as_ref().map(|limit| limit.size);
+    fn adopt_limit(&mut self, shared: SharedLimit, in_flight: u32, now: Duration) {
+        // This node may have made room for deliveries that hang, which only a cut takes back.
+        let old_size = self.limit.as_ref().map(|limit| {
+            let adopted = self.lead.size.filter(|_| self.lead.is_following(now));
+            adopted.unwrap_or(limit.size)
+        });
+
         let pace = self.sampler.latency_at_recent_pace();
-        let limit = self.limit.get_or_insert(Limit::new(shared.size, pace, now));
+        let limit = self.limit.get_or_insert(Limit::new(in_flight, pace, now));
         limit.adopt(shared);
-
-        // A repetition must not take back the room that this node has made for deliveries that hang.
-        if self.lead.is_following(now) && self.lead.size == Some(shared.size) {
-            return;
-        }
         if old_size.is_some_and(|old_size| shared.size >= old_size) {
-            limit.size = shared.size;
+            limit.size = limit.size.max(shared.size);
             return;
         }
 

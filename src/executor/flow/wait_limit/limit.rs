@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 
+use super::lead::Role;
 use super::sample::Sample;
 use super::{Ending, WAIT_TARGET};
 use crate::bugs::{self, Bug};
@@ -16,8 +17,9 @@ const PROVEN_LATENCY_SHARE: f64 = 0.6;
 /// They count as useless only once they have taken this share together, and this many samples have shown no effect.
 const TELLING_CUT: f64 = 0.4;
 const TELLING_SAMPLES: u32 = 2;
-/// While timeouts are frequent, they must have taken this share, and this many samples do not make them useless yet.
+/// They must have taken this share if undoing them would risk timeouts.
 const TELLING_CUT_WITH_TIMEOUTS: f64 = 0.7;
+/// This many samples with frequent timeouts do not make them useless yet.
 const DRAINING_SAMPLES: u32 = 3;
 /// Unless rivals may yet cut too, one sample is enough if its latency is clearly above this share of what it was.
 pub(super) const UNCHANGED_LATENCY_SHARE: f64 = 0.9;
@@ -29,7 +31,7 @@ const RETURNED_FACTOR_MAX: f64 = 1.2;
 /// Each step of growth is this multiple of the one before, up to the size divided by the divisor.
 const GROWTH_FACTOR: f64 = 1.5;
 const GROWTH_DIVISOR: u32 = 4;
-/// After a useless cut, there is probably no queue, and every step is the size divided by this.
+/// After a cut without any effect, there is probably no queue, and every step is the size divided by this.
 const RECOVERY_DIVISOR: u32 = 2;
 /// The first step is that large already if a round trip takes this long.
 const SLOW_ROUND_TRIP: Duration = Duration::from_secs(1);
@@ -60,6 +62,7 @@ struct Probe {
 /// The deliveries that were in flight at the first cut.
 #[derive(Clone, Copy, Debug, Default)]
 struct BeforeCut {
+    size: u32,
     /// The latency that their pace suggested.
     pace: Duration,
     /// The total latency and the number of those that have ended.
@@ -108,7 +111,7 @@ pub(super) struct Limit {
     /// The latest step of growth, or zero if the latest sample has led to none.
     step: f64,
     probe: Option<Probe>,
-    /// Whether the latest cut has been useless, and the latency has not risen since.
+    /// Whether the latest cut has had no effect, and the latency has not risen since.
     is_recovering: bool,
     next_growth: Duration,
 }
@@ -133,6 +136,7 @@ impl Limit {
             is_for_burst: false,
             last_cut: now,
             before_first_cut: Some(BeforeCut {
+                size,
                 pace,
                 ..BeforeCut::default()
             }),
@@ -160,6 +164,7 @@ impl Limit {
         self.own_latency = shared.own_latency;
         self.is_for_burst = shared.is_for_burst;
         self.trial = shared.trial;
+        self.probe = None;
     }
 
     pub fn is_on_trial(&self) -> bool {
@@ -198,32 +203,26 @@ impl Limit {
         }
     }
 
-    /// Returns whether a sample is about as slow as the deliveries before the limit were, although that has taken
-    /// half of them. Only one sample is compared, or two in a cluster. `slowest` is the path's slowest success.
-    pub fn has_had_no_effect(
-        &mut self,
-        sample: Sample,
-        slowest: Duration,
-        has_peers: bool,
-    ) -> bool {
-        let Some(before) = self
-            .before_first_cut
-            .as_mut()
-            .filter(|before| before.count > 0)
-        else {
+    /// Compares a sample with the deliveries before the limit, once that has taken half of them. Returns true once if
+    /// the latency has not fallen. `slowest` is the path's slowest success.
+    pub fn check_first_cut(&mut self, sample: Sample, slowest: Duration, role: Role) -> bool {
+        let Some(before) = &mut self.before_first_cut else {
             return false;
         };
-        if 2 * self.size > self.initial_size {
+        if before.count == 0 || 2 * self.size > before.size {
             return false;
         }
 
         // A node whose burst came first has had quick results, and its first sample waits behind the other bursts.
-        let mut latency = before.total / before.count;
-        if has_peers {
-            latency = latency.max(before.pace.min(slowest));
-        }
+        // The mean favours long jobs, so a follower, whose limit nobody else would end, does not rely on it.
+        let (mean, expected) = (before.total / before.count, before.pace.min(slowest));
+        let (latency, samples_needed) = match role {
+            Role::Alone => (mean, 1),
+            Role::Leader => (mean.max(expected), 2),
+            Role::Follower => (expected, 2),
+        };
         before.samples += 1;
-        let is_last = before.samples > u32::from(has_peers);
+        let is_last = before.samples >= samples_needed;
 
         let is_unchanged = sample.upper_bound(1.0) >= latency.mul_f64(FIRST_CUT_SHARE_MAX)
             && sample.timeouts == 0
@@ -234,7 +233,13 @@ impl Limit {
         is_last && is_unchanged
     }
 
-    pub fn judge(&mut self, sample: Sample, may_rivals_follow: bool) -> Outcome {
+    /// `is_timeout_near` asks for a deeper cut before any is taken for useless.
+    pub fn judge(
+        &mut self,
+        sample: Sample,
+        may_rivals_follow: bool,
+        is_timeout_near: bool,
+    ) -> Outcome {
         let Some(trial) = &mut self.trial else {
             return Outcome::Accepted;
         };
@@ -258,7 +263,7 @@ impl Limit {
             return Outcome::Accepted;
         }
 
-        let telling_cut = if sample.are_timeouts_frequent && !bugs::on(Bug::TimeoutsHideSmallCut) {
+        let telling_cut = if is_timeout_near && !bugs::on(Bug::TimeoutsHideSmallCut) {
             TELLING_CUT_WITH_TIMEOUTS
         } else {
             TELLING_CUT
@@ -281,7 +286,7 @@ impl Limit {
         let latency = sample.mean.max(trial.latency_before);
         self.trial = None;
         self.own_latency = Some(latency);
-        self.is_recovering = !may_rivals_follow;
+        self.is_recovering = is_unchanged && !may_rivals_follow;
         Outcome::Useless {
             latency,
             size_before: trial.size_before,

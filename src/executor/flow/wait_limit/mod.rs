@@ -68,7 +68,7 @@ pub(super) struct Ending {
     pub is_late: bool,
     /// Whether any queue that it meets is another path's.
     pub is_blameless: bool,
-    /// Whether the backlogs of other paths send to the receiver too.
+    /// Whether backlogs that do not share its limit, of other paths or nodes, send to the receiver too.
     pub has_rivals: bool,
     pub now: Duration,
 }

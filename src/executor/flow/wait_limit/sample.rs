@@ -171,6 +171,11 @@ impl Sampler {
         Duration::from_secs_f64(self.recent_pace.latency())
     }
 
+    /// Returns whether any of the last 128 results is a timeout.
+    pub fn has_timeouts(&self) -> bool {
+        self.latest_timeouts != 0
+    }
+
     /// Returns how much the latest results that took at least this long add to the mean of all the latest.
     pub fn mean_due_to_results_from(&self, latency: Duration) -> Duration {
         let slow = self.latest.iter().filter(|took| **took >= latency);

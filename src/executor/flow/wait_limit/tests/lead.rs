@@ -37,7 +37,7 @@ fn announce(path: &mut Path, delay: u64) -> Option<Decision> {
 
 fn follow(path: &mut Path, decision: Decision) {
     path.limit.last_success = millis(path.now);
-    path.limit.follow(decision, false, millis(path.now));
+    path.limit.follow(decision, false, SLOTS, millis(path.now));
 }
 
 #[test]
@@ -59,6 +59,27 @@ fn node_adopts_a_limit_if_its_own_deliveries_take_over_half_a_second() {
 
     assert_eq!(size(501), Some(10));
     assert_eq!(size(500), None);
+}
+
+#[test]
+fn node_adopts_no_limit_while_only_the_leader_has_timeouts() {
+    let size = |has_timed_out| {
+        let (mut leader, _) = leader();
+        leader
+            .limit
+            .sampler
+            .record(ending(3_000, 1, leader.now), true);
+
+        let mut path = bystander(3_000);
+        path.limit
+            .sampler
+            .record(ending(3_000, 1, path.now), has_timed_out);
+        follow(&mut path, announce(&mut leader, 250).unwrap());
+        path.size()
+    };
+
+    assert_eq!(size(true), Some(10));
+    assert_eq!(size(false), None);
 }
 
 #[test]
@@ -108,7 +129,7 @@ fn only_one_of_two_nodes_that_cut_at_once_goes_on_leading() {
     let still_leads = |other_wins_ties| {
         let (mut path, decision) = leader();
         path.limit
-            .follow(decision, other_wins_ties, millis(path.now));
+            .follow(decision, other_wins_ties, SLOTS, millis(path.now));
         announce(&mut path, 250).is_some()
     };
 
@@ -134,10 +155,86 @@ fn follower_leaves_for_five_minutes_if_two_samples_are_not_a_fifth_quicker() {
 }
 
 #[test]
+fn follower_leaves_beside_other_backlogs_too() {
+    let mut path = follower();
+    path.has_rivals = true;
+
+    assert_eq!([(); 2].map(|()| path.round(2_900, &[])), [Some(10), None]);
+}
+
+#[test]
+fn end_of_a_limit_is_repeated_while_the_lead_lasts() {
+    let (mut path, _) = leader();
+    while path.round(200, &[]).is_some() {
+        announce(&mut path, 0);
+    }
+
+    let announcements = (0..20).filter_map(|_| announce(&mut path, 250));
+    assert_eq!(announcements.count(), 8);
+}
+
+#[test]
+fn node_that_has_missed_a_cut_does_not_take_it_back() {
+    let (mut leader, _) = leader();
+    let (mut cutter, mut deaf) = (follower(), follower());
+    assert_eq!(cutter.round(1_000, &[750]), Some(5));
+    follow(&mut leader, announce(&mut cutter, 0).unwrap());
+
+    let outdated = announce(&mut deaf, 6_000).unwrap();
+    leader
+        .limit
+        .follow(outdated, true, SLOTS, millis(leader.now));
+    assert_eq!(leader.size(), Some(5));
+}
+
+#[test]
+fn growth_does_not_take_back_the_room_for_a_followers_hanging_deliveries() {
+    let (mut leader, _) = leader();
+    let mut follower = follower();
+    follower.limit.limit.as_mut().unwrap().size = 30;
+
+    assert_eq!(leader.round(200, &[]), Some(11));
+    follow(&mut follower, announce(&mut leader, 0).unwrap());
+    assert_eq!(follower.size(), Some(30));
+}
+
+#[test]
+fn cluster_cuts_70_percent_before_it_gives_up_if_its_latency_exceeds_a_third_of_the_timeout() {
+    let is_kept = |latency| {
+        let mut path = Path::suspected();
+        path.limit.timeout = TIMEOUT;
+        path.limit.lowest_latency = millis(latency);
+        assert_eq!(path.round(latency, &[latency / 2 + 300]), Some(28));
+
+        announce(&mut path, 0);
+        path.round(latency, &[]).is_some()
+    };
+
+    assert!(is_kept(3_334));
+    assert!(!is_kept(3_333));
+}
+
+#[test]
 fn follower_learns_the_lowest_latency() {
     let mut path = bystander(3_000);
     path.limit.lowest_latency = millis(1_000);
 
     follow(&mut path, leader().1);
     assert_eq!(path.limit.lowest_latency, millis(200));
+}
+
+/// Nodes of different releases exchange these bytes.
+#[test]
+fn decision_keeps_its_encoding() {
+    let (mut path, _) = leader();
+    path.round(1_000, &[750]);
+
+    let bytes = crate::model::encode(&announce(&mut path, 0).unwrap());
+    let hex = String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
+    assert_eq!(
+        hex,
+        "010000000200000001050000003800000001000000000000000080b2e60e0001\
+         0a00000001000000000000000000000000000000000000000000000000000000\
+         0000000000000000000000000000000000000000000000000000c2eb0b00"
+    );
 }
