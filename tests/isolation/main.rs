@@ -1247,6 +1247,7 @@ fn limit_for_a_long_queue_ends_when_the_receiver_only_gets_slower() {
 #[test]
 fn mailing_with_many_keys_keeps_the_receivers_queue_short() {
     check_seeds(2, long_queue::check_mailing_with_many_keys);
+    replay_seeds(&[5], long_queue::check_mailing_with_many_keys);
 }
 
 #[test]
@@ -1321,6 +1322,7 @@ fn cluster_is_cut_before_the_weakest_backend_times_out() {
 #[test]
 fn backlog_that_grows_slowly_is_kept_from_timing_out_at_the_weakest_backend() {
     check_seeds(3, unequal_backends::check_growing_backlog);
+    replay_seeds(&[22, 27], unequal_backends::check_growing_backlog);
 }
 
 #[test]
