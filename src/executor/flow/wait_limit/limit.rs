@@ -108,6 +108,9 @@ pub(super) struct Limit {
     /// It is kept until samples have been compared with it.
     before_first_cut: Option<BeforeCut>,
     trial: Option<Trial>,
+    /// The lowest latency of the deliveries that were in flight at the latest cut. The pace can be far below it,
+    /// because the results of a cluster's nodes come in turns.
+    quickest_at_cut: Option<Duration>,
     /// The latest step of growth, or zero if the latest sample has led to none.
     step: f64,
     probe: Option<Probe>,
@@ -141,6 +144,7 @@ impl Limit {
                 ..BeforeCut::default()
             }),
             trial: None,
+            quickest_at_cut: None,
             step: 0.0,
             probe: None,
             is_recovering: false,
@@ -187,6 +191,7 @@ impl Limit {
 
     pub fn cut_to(&mut self, size: u32, now: Duration) {
         self.last_cut = now;
+        self.quickest_at_cut = None;
         self.size = size;
         self.step = 0.0;
         self.is_recovering = false;
@@ -195,9 +200,13 @@ impl Limit {
 
     /// Records a success or a timeout.
     pub fn record(&mut self, ending: Ending) {
-        if let Some(before) = &mut self.before_first_cut
-            && ending.started() <= self.last_cut
-        {
+        if ending.started() > self.last_cut {
+            return;
+        }
+
+        let quickest = self.quickest_at_cut.get_or_insert(ending.took);
+        *quickest = ending.took.min(*quickest);
+        if let Some(before) = &mut self.before_first_cut {
             before.total += ending.took;
             before.count += 1;
         }
@@ -215,7 +224,11 @@ impl Limit {
 
         // A node whose burst came first has had quick results, and its first sample waits behind the other bursts.
         // The mean favours long jobs, so a follower, whose limit nobody else would end, does not rely on it.
-        let (mean, expected) = (before.total / before.count, before.pace.min(slowest));
+        let mean = before.total / before.count;
+        let expected = before
+            .pace
+            .min(slowest)
+            .max(self.quickest_at_cut.unwrap_or_default());
         let (latency, samples_needed) = match role {
             Role::Alone => (mean, 1),
             Role::Leader => (mean.max(expected), 2),
@@ -244,6 +257,9 @@ impl Limit {
             return Outcome::Accepted;
         };
         trial.samples += 1;
+        trial.latency_before = trial
+            .latency_before
+            .max(self.quickest_at_cut.unwrap_or_default());
         let trial = *trial;
 
         let removed = trial.size_before.saturating_sub(self.size);

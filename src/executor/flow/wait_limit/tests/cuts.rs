@@ -198,6 +198,22 @@ fn cut_must_have_half_of_its_expected_effect_within_two_samples() {
 }
 
 #[test]
+fn cut_is_compared_with_the_quickest_delivery_before_it_if_that_was_slower_than_expected() {
+    let is_kept = |latencies: [u64; 2]| {
+        let mut path = Path::suspected();
+        assert_eq!(path.round(2_000, &[1_250]), Some(28));
+
+        for took in latencies {
+            path.limit.record(ending(took, SLOTS, path.now), false);
+        }
+        path.round(2_000, &[]).is_some()
+    };
+
+    assert!(is_kept([3_000, 3_000]));
+    assert!(!is_kept([3_000, 2_000]));
+}
+
+#[test]
 fn cut_beside_rivals_must_have_35_percent_of_its_expected_effect() {
     let size_after = |latency| {
         let mut path = Path::limited();
