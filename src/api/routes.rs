@@ -49,15 +49,22 @@ async fn middleware(
     let is_legacy = legacy::envelope::is_legacy_route(request.uri().path());
 
     let mut admitted = auth::authenticate(&api, &mut request).await;
-    if admitted.is_ok() && first_level::is_awaited_by(&api, &request) {
+    let is_early = first_level::is_early(&api, &request);
+    if let Some(cluster) = first_level::awaited_by(&api, &request)
+        && admitted.is_ok()
+    {
         // Boxing keeps this rare wait from enlarging the future of every request.
-        admitted = Box::pin(first_level::wait(&api)).await.and(admitted);
+        let learned = Box::pin(cluster.wait_for_level()).await;
+        admitted = learned.map_err(Problem::from).and(admitted);
     }
 
     let mut response = match admitted {
         Ok((principal, grant)) => {
             let barrier = RevocationBarrier::for_route(request.method(), request.uri().path());
-            let handler = pin!(query_validation::validate(&queries, &mut request, next));
+            let handler = pin!(first_level::scope(
+                is_early,
+                query_validation::validate(&queries, &mut request, next)
+            ));
             let mut response = match grant {
                 Some(grant) => grant.guard(barrier, handler).await.into_response(),
                 None => handler.await,
@@ -90,13 +97,15 @@ async fn admit_internal(
     mut request: Request,
     next: Next,
 ) -> Response {
-    if first_level::is_awaited_by(&api, &request)
-        && let Err(problem) = Box::pin(first_level::wait(&api)).await
+    let is_early = first_level::is_early(&api, &request);
+    if let Some(cluster) = first_level::awaited_by(&api, &request)
+        && let Err(error) = Box::pin(cluster.wait_for_level()).await
     {
-        return problem.into_response();
+        return Problem::from(error).into_response();
     }
 
-    query_validation::validate(&queries, &mut request, next).await
+    let handler = query_validation::validate(&queries, &mut request, next);
+    first_level::scope(is_early, handler).await
 }
 
 /// Builds the forecast route, the only route with a cache of its own.

@@ -280,8 +280,7 @@ fn write_that_begins_before_the_node_has_joined_is_refused() {
     cluster.nodes[0].start();
     second.wait_ready();
 
-    // The node has usually closed the connection by now.
-    let _ = stream.write_all(body.as_bytes());
+    stream.write_all(body.as_bytes()).unwrap();
     let response = http_client::read(&mut stream).expect("a response");
     let detail = response.problem(503);
     assert!(detail.contains("has not joined"), "{detail}");

@@ -66,7 +66,11 @@ pub struct ApiState {
 impl ApiState {
     /// Returns the cluster, or a 503 if this node has not joined one yet.
     pub(crate) fn cluster(&self) -> Result<&Cluster, Problem> {
-        self.cluster.get().ok_or_else(|| Problem {
+        let cluster = self
+            .cluster
+            .get()
+            .filter(|_| !first_level::is_in_early_request());
+        cluster.ok_or_else(|| Problem {
             retry_after: Some(1),
             ..Problem::new(Kind::Starting, "this node has not joined its cluster yet")
         })

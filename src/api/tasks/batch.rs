@@ -28,6 +28,7 @@ use super::line_reader::{LineItem, LineReader, too_large};
 use super::record_batch::{Predecessors, RecordBatch};
 use crate::api::request::ApiState;
 use crate::api::request::auth::revocation::Grant;
+use crate::api::request::first_level;
 use crate::api::request::outcome::into_outcome;
 use crate::api::request::propose::{PreparedSubmit, unexpected_outcome};
 use crate::api::request::replace_options::{IdempotencyKey, explain_conflict};
@@ -106,6 +107,7 @@ pub async fn batch(
     let delimiter = records.as_ref().map_or(b'\n', |_| RecordBatch::DELIMITER);
     let lines = LineReader::new(body).delimited_by(delimiter);
     let processing = process(api, submitter, grant, records, lines, sender);
+    let processing = first_level::scope(first_level::is_in_early_request(), processing);
     let processing = AbortOnDropHandle::new(tokio::spawn(processing));
     let results = futures::stream::unfold(
         (receiver, processing),

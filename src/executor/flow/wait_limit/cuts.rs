@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use super::guests::Waits;
-use super::lead::Role;
 use super::limit::{Limit, Outcome, Restraint, UNCHANGED_LATENCY_SHARE};
 use super::sample::Sample;
-use super::{Ending, Queue, WAIT_MAX, WAIT_TARGET, WaitLimit};
+use super::{Ending, Queue, Role, WAIT_MAX, WAIT_TARGET, WaitLimit};
 use crate::bugs::{self, Bug};
 
 /// A backlog is cut for its own sake if its mean wait exceeds its timeout divided by this. The wait for the weakest

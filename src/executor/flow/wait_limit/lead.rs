@@ -15,7 +15,7 @@ use bincode::{Decode, Encode};
 
 use super::limit::{Limit, SharedLimit};
 use super::pause::SharedPause;
-use super::{Queue, WAIT_MAX, WaitLimit};
+use super::{Queue, Role, WAIT_MAX, WaitLimit};
 use crate::bugs::{self, Bug};
 
 /// While its limit is reached, a leader repeats its decision with the first result after this time.
@@ -36,15 +36,6 @@ pub(in crate::executor::flow) struct Decision {
     /// A node whose burst has arrived behind the others has never seen how quick the jobs can be.
     lowest_latency: Duration,
     has_timeouts: bool,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Role {
-    /// The node has neither made nor adopted an announcement.
-    #[default]
-    Alone,
-    Leader,
-    Follower,
 }
 
 /// The latest announcement that this node has made or adopted. Times are on the monotonic clock.

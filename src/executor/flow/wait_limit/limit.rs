@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 
-use super::lead::Role;
 use super::sample::Sample;
-use super::{Ending, WAIT_TARGET};
+use super::{Ending, Role, WAIT_TARGET};
 use crate::bugs::{self, Bug};
 
 /// Cuts have helped if the latency falls by this share of what was expected, or less if rivals may yet cut too.

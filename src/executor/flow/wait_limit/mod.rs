@@ -90,6 +90,16 @@ enum Queue {
     Proven,
 }
 
+/// A node's part in a limit that its cluster shares.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Role {
+    /// The node has neither made nor adopted an announcement.
+    #[default]
+    Alone,
+    Leader,
+    Follower,
+}
+
 /// Decides how many deliveries one path may have in flight.
 #[derive(Debug, Default)]
 pub(super) struct WaitLimit {
