@@ -52,6 +52,10 @@ def judge(load: Load, requests: dict[str, list[Request]]) -> Verdict:
             return judge_lateness(load, tasks, limit=60)
         case Goal.CAPACITY:
             return judge_throughput(load, tasks)
+        case Goal.SERVED:
+            successes = sum(request.status == 200 for task in tasks for request in task)
+            timeouts = count_timeouts(tasks)
+            return Verdict(20 * timeouts <= successes, f"{successes} successes, {timeouts} timeouts")
         case Goal.SPARED:
             return judge_outage(load, tasks)
         case _:

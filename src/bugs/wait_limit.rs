@@ -85,6 +85,26 @@ macro_rules! with_wait_limit_bugs {
         QuickPathCutForOthersQueue = "quick-path-cut-for-others-queue",
         /// Seeded bug: a limit takes a queue for the length of the jobs although many results are close to the timeout.
         QueueCreepsUpToTimeout = "queue-creeps-up-to-timeout",
+        /// Seeded bug: a second backlog starts with all its slots although the first has found a queue.
+        NewcomerFloodsQueue = "newcomer-floods-queue",
+        /// Seeded bug: a second backlog is released because its tasks are submitted too slowly to exceed its slots at once.
+        StreamOfTasksFloodsQueue = "stream-of-tasks-floods-queue",
+        /// Seeded bug: a second backlog stays held although it does not slow the first one down.
+        NewcomerIsNeverReleased = "newcomer-is-never-released",
+        /// Seeded bug: a batch that fits into the slots is held for as long as a second backlog.
+        NewcomerOnTimeIsHeld = "newcomer-on-time-is-held",
+        /// Seeded bug: a second backlog stays held although its requests are too quick to have queued.
+        QuickNewcomerIsHeld = "quick-newcomer-is-held",
+        /// Seeded bug: a node keeps to another's limit although its own requests do not wait.
+        FollowerHeldToWeakestReceiver = "follower-held-to-weakest-receiver",
+        /// Seeded bug: a burst that has waited behind those of other nodes is topped up until it times out.
+        LateBurstToppedUp = "late-burst-topped-up",
+        /// Seeded bug: slow jobs are cut for results that met a queue long ago.
+        PastQueueCutsSlowJobs = "past-queue-cuts-slow-jobs",
+        /// Seeded bug: a cut counts as useless although it has ended the timeouts.
+        CutThatEndsTimeoutsIsUndone = "cut-that-ends-timeouts-is-undone",
+        /// Seeded bug: undoing a cut releases the whole backlog that the cut has built up.
+        UndoneCutReleasesFlood = "undone-cut-releases-flood",
     } };
 }
 

@@ -12,7 +12,7 @@ use crate::workload::*;
 /// The nodes have this long from the start of the run to shorten the queue.
 pub const LEARNING_TIME: u64 = 45 * SECOND;
 
-fn streams(case: &mut Case, workers: u64, latency: u64) -> [Stream; 2] {
+pub fn streams(case: &mut Case, workers: u64, latency: u64) -> [Stream; 2] {
     let [mailing, orders] = mailing_and_orders(workers, latency);
     let mailing = Stream {
         capacity: Some(Capacity::Pool {
@@ -44,6 +44,18 @@ pub fn require_short_waits(orders: &[TaskReport], limit: u64) -> Verdict {
     let time = times[times.len() * 9 / 10];
     require!(time <= limit, "a tenth of the orders took over {time} ms");
     Ok(())
+}
+
+/// Returns the mean concurrency of the requests that start in `period`, on one node or on all.
+pub fn mean_in_flight(tasks: &[TaskReport], node: Option<NodeId>, period: Range<u64>) -> u64 {
+    let requests = tasks.iter().flat_map(|task| &task.requests);
+    let busy_time: u64 = requests
+        .filter(|request| period.contains(&request.start))
+        .filter(|request| node.is_none_or(|node| request.node == node))
+        .map(|request| request.end - request.start)
+        .sum();
+
+    busy_time / (period.end - period.start)
 }
 
 /// Runs the streams, of which the orders are the last. Returns those, unless they have slowed the first one down.
@@ -150,14 +162,7 @@ pub fn check_receiver_that_gets_slower_later(case: &mut Case) -> Verdict {
     };
 
     let tasks = run(case, [mailing, orders], 1);
-    let requests = tasks[0].iter().flat_map(|task| &task.requests);
-    let period = 80 * SECOND..120 * SECOND;
-    let busy_time: u64 = requests
-        .filter(|request| period.contains(&request.start))
-        .map(|request| request.end - request.start)
-        .sum();
-
-    let in_flight = busy_time / (period.end - period.start);
+    let in_flight = mean_in_flight(&tasks[0], None, 80 * SECOND..120 * SECOND);
     require!(in_flight >= 40, "the mailing had {in_flight} in flight");
     Ok(())
 }
@@ -312,14 +317,7 @@ pub fn check_second_mailing(case: &mut Case) -> Verdict {
     };
 
     let tasks = run(case, [mailing, earlier], 1);
-    let requests = tasks[0].iter().flat_map(|task| &task.requests);
-    let period = 70 * SECOND..80 * SECOND;
-    let busy_time: u64 = requests
-        .filter(|request| period.contains(&request.start))
-        .map(|request| request.end - request.start)
-        .sum();
-
-    let in_flight = busy_time / (period.end - period.start);
+    let in_flight = mean_in_flight(&tasks[0], None, 70 * SECOND..80 * SECOND);
     require!(in_flight <= 45, "the mailing had {in_flight} in flight");
     Ok(())
 }
@@ -383,6 +381,64 @@ pub fn check_sidecars(case: &mut Case) -> Verdict {
     require_second_node_at_full_speed(case, mailing, 10 * SECOND..40 * SECOND)
 }
 
+/// All those receivers have a queue, but that of the second node has four times the workers of the weakest.
+pub fn check_unequal_sidecars(case: &mut Case) -> Verdict {
+    let workers: &[u64] = case.pick(&[&[2, 8, 8][..], &[4, 8, 2]]);
+    let [mut mailing, mut orders] = streams(case, 3 * 8, 300);
+    mailing.capacity = Some(Capacity::Sidecars(workers));
+    mailing.timeout = 10 * SECOND;
+    orders.interval = 110;
+
+    let tasks = run(case, [mailing, orders], 3);
+    let in_flight = mean_in_flight(&tasks[0], Some(2), 50 * SECOND..90 * SECOND);
+    require!(in_flight >= 7, "a node had {in_flight} in flight");
+    Ok(())
+}
+
+/// The first requests of three nodes are twice what the workers can serve in time, and arrive one node after the other.
+pub fn check_bursts_of_a_cluster(case: &mut Case) -> Verdict {
+    let (workers, latency) = case.pick(&[(4, 500), (8, SECOND)]);
+    let [mut mailing, _] = mailing_and_orders(workers, latency);
+    mailing.capacity = Some(Capacity::Pool {
+        workers,
+        queue: 2_048,
+    });
+    mailing.timeout = 10 * SECOND;
+    mailing.transit = 0;
+
+    let period = mailing.period.start + SECOND..mailing.period.start + mailing.timeout;
+    let tasks = run(case, [mailing], 3);
+    let requests = tasks[0].iter().flat_map(|task| &task.requests);
+    let replacements = requests
+        .filter(|request| request.node != 1 && period.contains(&request.start))
+        .count();
+
+    // Each node replaces two, in case they overtake its burst.
+    require!(replacements <= 4, "{replacements} requests were replaced");
+    Ok(())
+}
+
+/// Many of the first requests time out, and the slow jobs then take long to push those out of a node's statistics.
+pub fn check_slow_jobs_after_timeouts(case: &mut Case) -> Verdict {
+    let (workers, latency) = case.pick(&[(24, 2 * SECOND), (40, 3 * SECOND)]);
+    let [mut mailing, _] = streams(case, workers, latency);
+    mailing.batch *= 2;
+    mailing.timeout = 10 * SECOND;
+    mailing.transit = case.pick(&[0, 2]);
+    mailing.latency = Latency::Between {
+        shortest: latency / 2,
+        longest: latency * 3 / 2,
+    };
+
+    let tasks = run(case, [mailing], 3);
+    let in_flight = mean_in_flight(&tasks[0], None, MINUTE..2 * MINUTE);
+    require!(
+        in_flight >= workers * 9 / 10,
+        "{workers} workers had {in_flight} requests"
+    );
+    Ok(())
+}
+
 /// There is no queue, but the requests of one node hang for a while, as they do if it is frozen.
 pub fn check_node_whose_requests_hang(case: &mut Case) -> Verdict {
     let [mailing, _] = mailing_and_orders(3 * 64, 5 * SECOND);
@@ -410,13 +466,7 @@ fn require_second_node_at_full_speed(
     period: Range<u64>,
 ) -> Verdict {
     let tasks = run(case, [mailing], 3);
-    let requests = tasks[0].iter().flat_map(|task| &task.requests);
-    let busy_time: u64 = requests
-        .filter(|request| request.node == 2 && period.contains(&request.start))
-        .map(|request| request.end - request.start)
-        .sum();
-
-    let in_flight = busy_time / (period.end - period.start);
+    let in_flight = mean_in_flight(&tasks[0], Some(2), period);
 
     // A node may try the limit for a few seconds.
     require!(in_flight >= 50, "a node had {in_flight} in flight");

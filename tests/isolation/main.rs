@@ -28,6 +28,7 @@ mod protection;
 mod quick_pool;
 mod random_errors;
 mod receiver;
+mod second_mailing;
 mod shared_class;
 mod shared_limits;
 mod slow_pool;
@@ -1322,7 +1323,7 @@ fn cluster_is_cut_before_the_weakest_backend_times_out() {
 #[test]
 fn backlog_that_grows_slowly_is_kept_from_timing_out_at_the_weakest_backend() {
     check_seeds(3, unequal_backends::check_growing_backlog);
-    replay_seeds(&[22, 27], unequal_backends::check_growing_backlog);
+    replay_seeds(&[20, 22, 27, 78], unequal_backends::check_growing_backlog);
 }
 
 #[test]
@@ -1363,4 +1364,40 @@ fn queue_of_the_weakest_backend_stays_short_during_a_long_mailing() {
 #[test]
 fn timeouts_of_one_node_do_not_limit_the_others() {
     check_seeds(2, long_queue::check_node_whose_requests_hang);
+}
+
+#[test]
+fn slower_mailing_does_not_flood_a_long_queue() {
+    check_seeds(3, second_mailing::check_slower_mailing);
+}
+
+#[test]
+fn slowly_submitted_mailing_does_not_flood_a_long_queue() {
+    check_seeds(2, second_mailing::check_mailing_that_is_submitted_slowly);
+}
+
+#[test]
+fn mailing_with_workers_of_its_own_is_not_held_for_a_long_queue() {
+    check_seeds(2, second_mailing::check_mailing_with_workers_of_its_own);
+}
+
+#[test]
+fn batch_with_workers_of_its_own_is_on_time_beside_a_long_queue() {
+    check_seeds(3, second_mailing::check_batch_with_workers_of_its_own);
+}
+
+#[test]
+fn node_outgrows_the_limit_for_the_long_queue_at_a_weaker_sidecar() {
+    check_seeds(1, long_queue::check_unequal_sidecars);
+}
+
+#[test]
+fn burst_that_has_waited_behind_those_of_other_nodes_is_not_topped_up() {
+    check_seeds(1, long_queue::check_bursts_of_a_cluster);
+}
+
+#[test]
+fn slow_jobs_keep_their_workers_busy_once_the_first_timeouts_are_over() {
+    check_seeds(2, long_queue::check_slow_jobs_after_timeouts);
+    replay_seeds(&[12, 34], long_queue::check_slow_jobs_after_timeouts);
 }

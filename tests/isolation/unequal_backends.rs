@@ -30,7 +30,7 @@ fn streams(case: &mut Case, backends: &'static [u64]) -> [Stream; 2] {
     [mailing, orders]
 }
 
-fn count_timeouts(streams: &[Vec<TaskReport>], from: u64) -> usize {
+pub fn count_timeouts(streams: &[Vec<TaskReport>], from: u64) -> usize {
     let requests = streams.iter().flatten().flat_map(|task| &task.requests);
     requests
         .filter(|request| request.start >= from && !request.succeeded)

@@ -316,6 +316,16 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::WaitLimitClosesConnections
         | Bug::NodesCutAlone
         | Bug::QueueCreepsUpToTimeout
+        | Bug::NewcomerFloodsQueue
+        | Bug::StreamOfTasksFloodsQueue
+        | Bug::NewcomerIsNeverReleased
+        | Bug::NewcomerOnTimeIsHeld
+        | Bug::QuickNewcomerIsHeld
+        | Bug::FollowerHeldToWeakestReceiver
+        | Bug::LateBurstToppedUp
+        | Bug::PastQueueCutsSlowJobs
+        | Bug::CutThatEndsTimeoutsIsUndone
+        | Bug::UndoneCutReleasesFlood
         | Bug::PassesHideEffectOfCut
         | Bug::TimeoutsHideSmallCut
         | Bug::ProbesLengthenQueue

@@ -79,6 +79,9 @@ impl Flows {
             }
 
             if let Some(gate) = closed {
+                if gate.id.kind == GateKind::Wait {
+                    self.review_newcomer(&key, now);
+                }
                 self.wait_at(hash, gate, woken_by == Some(gate.id), now);
             }
             if let Some(gate) =

@@ -10,6 +10,7 @@ use super::controller::{Admission, LIGHT_LATENCY};
 use super::gates::{Gate, Gates, Scope};
 use super::key::{GateId, GateKind, ScopeId};
 use super::place_gates::is_beside_backlog;
+use super::slots::Pool;
 use super::target_feedback::Signal;
 use super::wait_limit::{Decision, Ending, Guest, WAIT_MAX, WATCHED_FROM, WaitLimit};
 use super::{FlowKey, Flows, TargetFeedback};
@@ -17,6 +18,8 @@ use crate::bugs::{self, Bug};
 
 /// The gate's timers are rounded up to this, so that there is not one for each delivery.
 const TIMER_STEP_MS: u64 = 250;
+/// A newcomer is reviewed whenever it reaches the gate, and at least this often.
+const REVIEW_INTERVAL_MS: u64 = 100;
 /// A path counts as late for this many round trips after a late delivery. Its retries are on time, for example.
 const LATE_FOR_ROUNDS: u32 = 2;
 /// A path shows its usual latency only while the other paths have fewer deliveries than this in flight.
@@ -46,6 +49,12 @@ fn is_loopback(origin: &str) -> bool {
     matches!(host, "localhost" | "[::1]") || host.parse().is_ok_and(|ip: Ipv4Addr| ip.is_loopback())
 }
 
+/// Returns the first multiple of `step_ms` after `time`.
+fn next_multiple(time: Duration, step_ms: u64) -> Duration {
+    let millis = time.as_millis() as u64 + 1;
+    Duration::from_millis(millis.next_multiple_of(step_ms))
+}
+
 impl Gates {
     /// Returns how many deliveries the flow's path may have in flight, if it has made other paths wait.
     pub fn wait_limit(&self, key: &FlowKey, now: Duration) -> Option<u32> {
@@ -69,11 +78,10 @@ impl Gates {
             Admission::Now
         } else if is_idle_key {
             Admission::from_time(limit.next_pass(), now)
+        } else if limit.is_newcomer() {
+            Admission::At(next_multiple(now, REVIEW_INTERVAL_MS))
         } else {
-            let millis = limit.next_rise(now).as_millis() as u64 + 1;
-            Admission::At(Duration::from_millis(
-                millis.next_multiple_of(TIMER_STEP_MS),
-            ))
+            Admission::At(next_multiple(limit.next_rise(now), TIMER_STEP_MS))
         };
         let id = GateId {
             is_main_line: !is_idle_key,
@@ -81,11 +89,29 @@ impl Gates {
         };
         Some(Gate { id, admission })
     }
+
+    /// Holds a path that has just begun to send, if other backlogs have found a queue. Its latest delivery counts as
+    /// in flight.
+    pub(super) fn hold_newcomer(&mut self, key: &FlowKey, now: Duration) {
+        let ids = [&key.path(), &key.origin()];
+        let [Some(path), Some(origin)] = self.scopes.get_disjoint_mut(ids) else {
+            return;
+        };
+
+        if origin.witnesses.have_found_queue(now)
+            && is_beside_backlog(path, origin)
+            && !is_blameless(path, origin)
+            && let Some(limit) = &mut path.wait_limit
+        {
+            limit.arrive_beside(&origin.witnesses, path.in_flight as u32, now);
+        }
+    }
 }
 
 impl Scope {
-    /// Records the start of a path's delivery before it counts as in flight.
-    pub(super) fn watch_start(&mut self, now: Duration) {
+    /// Records the start of a path's delivery before it counts as in flight. Returns whether the path has only just
+    /// begun to send.
+    pub(super) fn watch_start(&mut self, now: Duration) -> bool {
         self.wait_limit.take_if(|limit| limit.is_outdated(now));
         if self.wait_limit.is_none() && self.in_flight >= WATCHED_FROM {
             let last_success = self.controller.last_success;
@@ -94,9 +120,11 @@ impl Scope {
             self.wait_limit = Some(Box::new(limit));
         }
 
-        if let Some(limit) = &mut self.wait_limit {
-            limit.on_start(self.in_flight, now);
-        }
+        let Some(limit) = &mut self.wait_limit else {
+            return false;
+        };
+        limit.on_start(self.in_flight, now);
+        limit.is_new()
     }
 }
 
@@ -131,6 +159,39 @@ impl Flows {
                 ..path.gate(GateKind::Wait)
             });
         }
+    }
+
+    /// Returns how many of a path's tasks wait, as far as one of its flows shows that.
+    fn waiting_tasks(&self, key: &FlowKey) -> usize {
+        let queued = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
+        let Some(path) = self.gates.scopes.get(&key.path()) else {
+            return queued;
+        };
+        queued.max(path.controller.throttle.backlogs() as usize)
+    }
+
+    /// Decides about a flow that has to wait at the gate, if its path is a newcomer.
+    pub(super) fn review_newcomer(&mut self, key: &FlowKey, now: Duration) {
+        let waiting = self.waiting_tasks(key);
+
+        let ids = [&key.path(), &key.origin()];
+        let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
+            return;
+        };
+
+        let has_witnesses = is_beside_backlog(path, origin);
+        let Some(limit) = &mut path.wait_limit else {
+            return;
+        };
+        if !has_witnesses {
+            limit.release_newcomer();
+            return;
+        }
+
+        // An endpoint without a concurrency is limited only by the node's permits.
+        let permits = u32::try_from(self.limits.total).unwrap_or(u32::MAX);
+        let slots = Pool::of(key, &self.limits).size.min(permits);
+        limit.review(&origin.witnesses, waiting, slots, now);
     }
 
     /// Records a result before its scopes do. The delivery has started `lateness` after it was due.
@@ -188,6 +249,7 @@ impl Flows {
             is_late,
             is_blameless: guest.is_none() && is_blameless(path, origin),
             has_rivals: decides_alone || is_beside_backlog(path, origin),
+            has_followers: has_peers && !decides_alone,
             now,
         };
         let last_success = path.controller.last_success;
@@ -202,8 +264,13 @@ impl Flows {
             _ => limit.on_error(ending),
         }
 
-        if has_peers
-            && !decides_alone
+        if is_late && signal == Signal::Success {
+            limit.report_success(&mut origin.witnesses, ending);
+        } else if is_late && signal == Signal::TimedOut && !is_overtaken {
+            limit.report_timeout(&mut origin.witnesses, ending);
+        }
+
+        if ending.has_followers
             && let Some(sender) = &self.announcements
             && let Some(decision) = limit.announce(ending.in_flight, now)
         {

@@ -23,7 +23,7 @@ use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::trials::Trials;
 use super::turns::{TurnRecord, Turns};
-use super::wait_limit::{Guest, UsualLatency, WaitLimit};
+use super::wait_limit::{Guest, UsualLatency, WaitLimit, Witnesses};
 use super::{FlowKey, FlowLimits};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
@@ -83,6 +83,8 @@ pub(super) struct Scope {
     pub turn_record: TurnRecord,
     /// Only an origin has one.
     pub guest: Option<Guest>,
+    /// Only an origin's are used.
+    pub witnesses: Witnesses,
     /// Only a path's is used.
     pub usual_latency: UsualLatency,
     /// Until when a path counts as being a round trip behind with its tasks.
@@ -390,10 +392,11 @@ impl Gates {
         let pool = Pool::of(key, limits);
         let mut standing = Standing::of_task(key.kind);
         let mut is_new_member = false;
+        let mut may_be_newcomer = false;
         for (depth, id) in key.scopes().iter().enumerate() {
             let scope = self.scope_mut(key, *id);
             if *id == key.path() {
-                scope.watch_start(now);
+                may_be_newcomer = scope.watch_start(now);
             }
             scope.in_flight += 1;
             pass.tickets[depth] = scope.controller.on_start(standing, &limits.breaker, now);
@@ -404,6 +407,10 @@ impl Gates {
                 is_new_member = scope.slots.held == 0;
                 scope.slots.acquire(pass.tenure, now);
             }
+        }
+
+        if may_be_newcomer {
+            self.hold_newcomer(key, now);
         }
 
         let is_shared_turn = pass.is_throttled_with_others()

@@ -1,11 +1,11 @@
-//! Decides from a path's latencies and from those of its guests when its limit is cut, and when it grows.
+//! Decides from a path's latencies and from those of its guests when its limit is cut, and by how much.
 
 use std::time::Duration;
 
 use super::guests::Waits;
-use super::limit::{Limit, Outcome, Restraint, UNCHANGED_LATENCY_SHARE};
+use super::limit::Limit;
 use super::sample::Sample;
-use super::{Ending, Queue, Role, WAIT_MAX, WAIT_TARGET, WaitLimit};
+use super::{Ending, Queue, WAIT_MAX, WAIT_TARGET, WaitLimit};
 use crate::bugs::{self, Bug};
 
 /// A backlog is cut for its own sake if its mean wait exceeds its timeout divided by this. The wait for the weakest
@@ -15,8 +15,6 @@ const OWN_WAIT_DIVISOR: u32 = 5;
 const OWN_WAIT_FACTOR_MAX: f64 = 1.5;
 /// The timeout is near if results that took over half of it add the timeout divided by this to the mean latency.
 const SLOW_PART_DIVISOR: u32 = 8;
-/// A cluster hesitates to undo a cut while its mean latency exceeds the timeout divided by this.
-const SLOW_CLUSTER_DIVISOR: u32 = 3;
 /// A cut that does not wait for a sample leaves this much more of the wait, because its estimate is rough.
 const EARLY_CUT_MARGIN: Duration = Duration::from_millis(500);
 /// A cut must take at least this share, or it would not be worth the risk.
@@ -53,7 +51,7 @@ impl WaitLimit {
 
         if self.pause.allows_cut(latency, success.now) && !bugs::on(Bug::FirstCutAwaitsSample) {
             let wait = wait.saturating_sub(EARLY_CUT_MARGIN);
-            self.cut(success.in_flight, latency, wait, success.now);
+            self.cut(success.in_flight, latency, wait, success);
         }
     }
 
@@ -75,9 +73,14 @@ impl WaitLimit {
 
     /// Returns whether many requests time out or come close to that, as they do at the weakest of several backends.
     fn is_timeout_near(&self, sample: Sample) -> bool {
-        let slow_part = self.sampler.mean_due_to_results_from(self.timeout / 2);
+        // Slow jobs replace their results slowly, and the queue that those have met may be long gone.
+        let half = self.timeout / 2;
+        let are_jobs_slow = self.lowest_latency > WAIT_MAX && !bugs::on(Bug::PastQueueCutsSlowJobs);
+        let age = if are_jobs_slow { half } else { Duration::MAX };
+
+        let slow_part = self.sampler.mean_due_to_results_from(half, age);
         let are_many_slow =
-            slow_part > self.timeout / SLOW_PART_DIVISOR && self.highest_latency > self.timeout / 2;
+            slow_part > self.timeout / SLOW_PART_DIVISOR && self.highest_latency > half;
         (sample.are_timeouts_frequent || are_many_slow) && !bugs::on(Bug::QueueCreepsUpToTimeout)
     }
 
@@ -107,34 +110,7 @@ impl WaitLimit {
             return;
         }
 
-        if self.lead.is_following(ending.now) {
-            return;
-        }
-
-        // A path may have had only a share of the slots when it was cut, and could take all of them by now.
-        let has_ended = |limit: &mut Limit| limit.size > ending.in_flight.max(limit.initial_size);
-        if self.limit.take_if(has_ended).is_some() && is_paused {
-            self.queue = Queue::Suspected;
-        }
-
-        let has_waited = waits
-            .long_delay
-            .is_some_and(|delay| self.confirmed_wait(delay) > WAIT_TARGET);
-        let Some(limit) = &mut self.limit else {
-            return;
-        };
-
-        limit.update_own_latency(sample, guest_wait, waits.is_queue_empty);
-
-        // During a pause, the delays of the guests are probably their own.
-        let restraint = match (has_waited && !is_paused, waits.are_noticeable) {
-            (false, _) => Restraint::None,
-            (true, false) => Restraint::SmallSteps,
-            (true, true) => Restraint::Hold,
-        };
-        if limit.grow(sample, restraint, ending.now) {
-            self.sampler.restart();
-        }
+        self.grow(sample, waits, guest_wait, ending);
     }
 
     /// Returns how much of a sample's mean latency its guests put down to a queue.
@@ -148,7 +124,7 @@ impl WaitLimit {
 
     /// Returns the longest mean wait that a guest's delay can stand for. The guest may have been slow by itself,
     /// but if it has waited, so have many of the backlog's requests.
-    fn confirmed_wait(&self, delay: Duration) -> Duration {
+    pub(super) fn confirmed_wait(&self, delay: Duration) -> Duration {
         if bugs::on(Bug::GuestDelayUnconfirmed) {
             return Duration::MAX;
         }
@@ -157,7 +133,7 @@ impl WaitLimit {
         if self.highest_latency < delay / 2 {
             return Duration::ZERO;
         }
-        CONFIRMED_WAIT_FACTOR * self.sampler.mean_due_to_results_from(delay)
+        CONFIRMED_WAIT_FACTOR * self.sampler.mean_due_to_results_from(delay, Duration::MAX)
     }
 
     /// Cuts the limit if the guests or the path itself wait for too long, and returns whether it has.
@@ -183,7 +159,7 @@ impl WaitLimit {
         if !is_for_guests && self.limit.is_some() && sample.timeouts == 0 {
             believed_wait = wait.min(WAIT_TARGET + sample.mean.mul_f64(FURTHER_CUT_MAX));
         }
-        if !self.cut(size, sample.mean, believed_wait, now) {
+        if !self.cut(size, sample.mean, believed_wait, ending) {
             return false;
         }
 
@@ -219,96 +195,9 @@ impl WaitLimit {
         wait
     }
 
-    /// Ends the limit if its first cut has not lowered the latency, and returns whether it has.
-    fn end_if_refuted(&mut self, sample: Sample, ending: Ending) -> bool {
-        let Some(limit) = &mut self.limit else {
-            return false;
-        };
-
-        let role = self.lead.role(ending.now);
-        if !limit.check_first_cut(sample, self.highest_latency, role) {
-            return false;
-        }
-
-        // Either this node has another receiver than the leader, or the jobs have become slower during a burst.
-        if role == Role::Follower {
-            if bugs::on(Bug::WaitLimitSharedAcrossReceivers) {
-                return false;
-            }
-            self.lead.leave(ending.now);
-        } else if limit.is_for_burst || ending.has_rivals {
-            return false;
-        }
-
-        self.queue = Queue::Unseen;
-        self.limit = None;
-        self.pause.start_long(sample.mean, false, ending.now);
-        self.rise.compare_with(self.highest_latency);
-        true
-    }
-
-    /// Judges the latest cut if it is on trial. Returns whether the sample may be used for a further change.
-    fn judge_last_cut(&mut self, sample: Sample, ending: Ending) -> bool {
-        if self.end_if_refuted(sample, ending) {
-            return false;
-        }
-        let Some(limit) = &mut self.limit else {
-            return true;
-        };
-
-        // The leader judges, and no other cut may confuse it meanwhile.
-        if self.lead.is_following(ending.now) {
-            return !limit.is_on_trial();
-        }
-
-        // Other nodes may have joined in since the cut, which hides some of its effect.
-        let is_slow_cluster = self.lead.role(ending.now) == Role::Leader
-            && sample.mean > self.timeout / SLOW_CLUSTER_DIVISOR;
-        let is_timeout_near = sample.are_timeouts_frequent || is_slow_cluster;
-
-        let is_proven = self.queue == Queue::Proven;
-        let (latency, size_before) =
-            match limit.judge(sample, is_proven && ending.has_rivals, is_timeout_near) {
-                Outcome::Accepted => return true,
-                Outcome::Unclear => return false,
-                Outcome::Proven => {
-                    self.queue = Queue::Proven;
-                    self.pause.forgive();
-                    return true;
-                }
-                Outcome::Useless {
-                    latency,
-                    size_before,
-                } => (latency, size_before),
-            };
-        self.sampler.restart();
-
-        // Among several backlogs, the cut of one has little effect although there is a queue.
-        if is_proven && ending.has_rivals && !bugs::on(Bug::SmallCutEndsWaitLimit) {
-            limit.size = size_before.min(2 * limit.size);
-            self.pause
-                .start_short(latency, sample.timeouts > 0, ending.now);
-            return false;
-        }
-
-        limit.size = size_before;
-        self.pause
-            .start_long(latency, sample.timeouts > 0, ending.now);
-        if !is_proven || bugs::on(Bug::SmallCutEndsWaitLimit) {
-            self.limit = None;
-        }
-
-        // A cut that has had some effect leaves the suspicion, in case the latency rises without it.
-        if !is_proven && sample.mean >= latency.mul_f64(UNCHANGED_LATENCY_SHARE) {
-            self.queue = Queue::Unseen;
-            self.rise.compare_with(self.highest_latency);
-        }
-        false
-    }
-
     /// Cuts `size` deliveries with a mean `latency` so that their `wait` falls to the target, and returns whether
     /// that was worthwhile. At the same throughput, their number is proportional to the latency (Little's law).
-    fn cut(&mut self, size: u32, latency: Duration, wait: Duration, now: Duration) -> bool {
+    fn cut(&mut self, size: u32, latency: Duration, wait: Duration, ending: Ending) -> bool {
         let excess = wait.saturating_sub(WAIT_TARGET);
         if excess.is_zero() || excess < latency.mul_f64(CUT_MIN) {
             return false;
@@ -327,11 +216,15 @@ impl WaitLimit {
 
         // The queue of a burst is still filling, which would hide the effect of the first cut.
         let needs_trial = self.limit.is_some() || self.queue != Queue::Proven;
-        let limit = self.limit.get_or_insert(Limit::new(size, latency, now));
+        let limit = self.limit.get_or_insert_with(|| {
+            let mut limit = Limit::new(size, latency, ending.now);
+            limit.was_on_time = !ending.is_late;
+            limit
+        });
         if needs_trial || bugs::on(Bug::FillingQueueEndsWaitLimit) {
             limit.start_trial(size, latency, new_size <= QUICK_SIZE_MIN);
         }
-        limit.cut_to(new_size, now);
+        limit.cut_to(new_size, ending.now);
 
         self.round_trip = latency;
         self.on_cut();
@@ -340,6 +233,7 @@ impl WaitLimit {
 
     pub(super) fn on_cut(&mut self) {
         self.lead.stop_following();
+        self.newcomer = None;
         self.sampler.restart();
         self.guests.on_cut();
     }

@@ -4,8 +4,9 @@
 //! node that has made the latest cut *leads*: it announces its decisions, and the others adopt them. They may
 //! cut further, for example for a guest that only they have seen, and then take the lead.
 //!
-//! Even a URL that is not on the loopback interface may lead each node to a receiver of its own. A node therefore adopts no limit while its
-//! own requests are quick or only the leader's time out, and leaves one that has not made them quicker.
+//! Even a URL that is not on the loopback interface may lead each node to a receiver of its own. A node therefore
+//! adopts no limit while its own requests are quick or only the leader's time out. It outgrows one under which they do
+//! not wait, and leaves one that has not made them quicker.
 //!
 //! Announcements may be lost. They are repeated, and a node that hears none goes on from the last one by itself.
 
@@ -23,6 +24,8 @@ const REPEAT_AFTER: Duration = Duration::from_millis(250);
 /// A lead lasts for this many round trips after an announcement, and at least this long.
 const LEAD_ROUNDS: u32 = 2;
 const LEAD_MIN: Duration = Duration::from_secs(2);
+/// A follower whose requests do not wait grows by its size divided by this for each sample.
+const OUTGROWTH_DIVISOR: u32 = 4;
 /// A node that has left a limit keeps to itself for this long, unless that limit ends.
 const ALONE_FOR: Duration = Duration::from_secs(300);
 
@@ -49,6 +52,8 @@ pub(super) struct Lead {
     size: Option<u32>,
     announced_at: Duration,
     alone_until: Duration,
+    /// Whether a follower's latest sample has shown no wait.
+    had_no_wait: bool,
 }
 
 impl Lead {
@@ -179,7 +184,7 @@ impl WaitLimit {
     }
 
     fn adopt_limit(&mut self, shared: SharedLimit, in_flight: u32, now: Duration) {
-        // This node may have made room for deliveries that hang, which only a cut takes back.
+        // This node may have outgrown the leader, or made room for deliveries that hang. A cut takes the same share of that.
         let old_size = self.limit.as_ref().map(|limit| {
             let adopted = self.lead.size.filter(|_| self.lead.is_following(now));
             adopted.unwrap_or(limit.size)
@@ -193,9 +198,27 @@ impl WaitLimit {
             return;
         }
 
-        limit.cut_to(shared.size, now);
+        let surplus = old_size.map_or(0, |old_size| {
+            limit.size.saturating_sub(old_size) * shared.size / old_size
+        });
+        limit.cut_to(shared.size + surplus, now);
         self.round_trip = self.round_trip.max(pace.min(self.highest_latency));
         self.on_cut();
+    }
+
+    /// Lets a follower's limit grow past the leader's, whose queue may be at a receiver of its own. A common queue is
+    /// empty now and then too, but the leader fills that after one sample.
+    pub(super) fn outgrow_leader(&mut self, has_no_wait: bool, in_flight: u32) {
+        let had_no_wait = std::mem::replace(&mut self.lead.had_no_wait, has_no_wait);
+        if let Some(limit) = &mut self.limit
+            && has_no_wait
+            && had_no_wait
+            && in_flight >= limit.size
+            && !bugs::on(Bug::FollowerHeldToWeakestReceiver)
+        {
+            limit.size += limit.size.div_ceil(OUTGROWTH_DIVISOR);
+            self.sampler.restart();
+        }
     }
 
     fn adopt_end(&mut self, queue: Queue) {

@@ -7,21 +7,26 @@
 //! Jobs that are merely slow or varied must not be taken for a queue, so nothing is cut without a sign that the
 //! latency depends on the load (`onset.rs`, `rise.rs`, `guests.rs`). From then on, the backlog is judged by its
 //! mean latency. Once the workers are busy, that is proportional to its concurrency, however a load balancer
-//! divides the requests among them. A cut that does not lower it is undone (`cuts.rs`, `limit.rs`). The
-//! nodes of a cluster decide together (`lead.rs`).
+//! divides the requests among them. A cut that does not lower it is undone (`cuts.rs`, `judgement.rs`).
+//! The nodes of a cluster decide together (`lead.rs`), and a second backlog starts carefully (`newcomer.rs`).
 
 mod burst;
 mod cuts;
 mod guests;
+mod judgement;
 mod lead;
 mod limit;
+mod newcomer;
 mod onset;
 mod pause;
+mod recovery;
 mod rise;
 mod sample;
+mod witnesses;
 
 pub(super) use guests::{Guest, UsualLatency};
 pub(super) use lead::Decision;
+pub(super) use witnesses::Witnesses;
 
 use std::time::Duration;
 
@@ -31,6 +36,7 @@ use self::burst::Burst;
 use self::guests::Guests;
 use self::lead::Lead;
 use self::limit::Limit;
+use self::newcomer::{NEW_AFTER, Newcomer};
 use self::onset::Onset;
 use self::pause::Pause;
 use self::rise::Rise;
@@ -70,6 +76,8 @@ pub(super) struct Ending {
     pub is_blameless: bool,
     /// Whether backlogs that do not share its limit, of other paths or nodes, send to the receiver too.
     pub has_rivals: bool,
+    /// Whether other nodes would follow its limit.
+    pub has_followers: bool,
     pub now: Duration,
 }
 
@@ -109,6 +117,9 @@ pub(super) struct WaitLimit {
     limit: Option<Limit>,
     lead: Lead,
     burst: Burst,
+    /// Whether the path has only just begun to send, and has had no success yet.
+    is_new: bool,
+    newcomer: Option<Box<Newcomer>>,
     guests: Guests,
     pause: Pause,
     sampler: Sampler,
@@ -133,7 +144,9 @@ pub(super) struct WaitLimit {
 impl WaitLimit {
     /// Starts to watch a path that has `in_flight` deliveries, and had its last success at the given time.
     pub fn new(in_flight: u32, last_success: Duration, now: Duration) -> WaitLimit {
+        let has_been_idle = last_success.is_zero() || now >= last_success + NEW_AFTER;
         WaitLimit {
+            is_new: has_been_idle && in_flight as usize <= WATCHED_FROM,
             onset: Onset::new(in_flight, last_success),
             sampler: Sampler::new(now),
             lowest_latency: Duration::MAX,
@@ -157,7 +170,8 @@ impl WaitLimit {
     }
 
     pub fn size(&self, now: Duration) -> Option<u32> {
-        let sizes = [self.cut_size(now), self.burst.limit(now)];
+        let newcomer = self.newcomer.as_ref().and_then(|held| held.limit(now));
+        let sizes = [self.cut_size(now), self.burst.limit(now), newcomer];
         sizes.into_iter().flatten().min()
     }
 
@@ -166,6 +180,15 @@ impl WaitLimit {
         let limit = self.limit.as_ref().filter(|_| now < self.ends_at())?;
         let periods = self.periods_without_success(now);
         Some(limit.size.saturating_mul(1 + periods))
+    }
+
+    pub fn is_new(&self) -> bool {
+        self.is_new
+    }
+
+    /// Returns whether it is held until the other backlogs have shown whether it shares their workers.
+    pub fn is_newcomer(&self) -> bool {
+        self.newcomer.is_some()
     }
 
     /// Returns when the size rises next if nothing succeeds.
@@ -187,6 +210,9 @@ impl WaitLimit {
 
     /// Returns when a key that has nothing in flight may pass the limit.
     pub fn next_pass(&self) -> Duration {
+        if self.round_trip.is_zero() {
+            return self.last_pass + PASS_INTERVAL_MAX;
+        }
         self.last_pass + PASS_INTERVAL_MAX.min(self.round_trip / PASSES_PER_ROUND)
     }
 
@@ -225,6 +251,7 @@ impl WaitLimit {
 
     /// Records a success. `guest` is the latest one that the path may be cut for.
     pub fn on_success(&mut self, ending: Ending, timeout: Duration, guest: Option<Guest>) {
+        self.review_success(ending);
         self.make_room_for_stuck_deliveries(ending);
         if self.round_trip.is_zero() {
             self.round_trip = ending.took;
@@ -278,7 +305,7 @@ impl WaitLimit {
             self.long_wait_until = ending.now + LONG_WAIT_COUNTS_FOR;
         }
         if let Some(limit) = &mut self.limit {
-            limit.record(ending);
+            limit.record(ending, has_timed_out);
         }
 
         if let Some(sample) = self.sampler.record(ending, has_timed_out) {

@@ -16,6 +16,8 @@ const COMPARED_MAX: usize = 64;
 const ENDED_DIVISOR: usize = 4;
 /// The [`evidence`] that shows a queue. It stands for a probability of about 0.7 %.
 const EVIDENCE_MIN: f64 = 5.0;
+/// The same in a cluster, where a false sign on any of three nodes would cut all of them.
+const EVIDENCE_MIN_IN_CLUSTER: f64 = 6.1;
 /// A success of the burst must be quicker than the later deliveries by this factor.
 const BURST_LEAD: f64 = 1.1;
 /// The same for a later delivery and the burst.
@@ -72,10 +74,16 @@ impl Comparison {
         evidence(quick, self.size, slower)
     }
 
-    fn shows_queue(&self, now: Duration) -> bool {
+    fn shows_queue(&self, success: Ending) -> bool {
+        let evidence_min = if success.has_followers {
+            EVIDENCE_MIN_IN_CLUSTER
+        } else {
+            EVIDENCE_MIN
+        };
+
         let later = self.later_starts.len();
-        self.evidence_of_slower_ones(now) >= EVIDENCE_MIN
-            || evidence(self.overtakers, later, self.size) >= EVIDENCE_MIN
+        self.evidence_of_slower_ones(success.now) >= evidence_min
+            || evidence(self.overtakers, later, self.size) >= evidence_min
     }
 }
 
@@ -147,7 +155,7 @@ impl Onset {
         };
         comparison.record(success);
 
-        let shows_queue = comparison.shows_queue(success.now);
+        let shows_queue = comparison.shows_queue(success);
         if shows_queue {
             self.comparison = None;
         }

@@ -116,6 +116,12 @@ impl Tally {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+struct PastResult {
+    took: Duration,
+    ended: Duration,
+}
+
 /// Takes one sample after the other. Times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Sampler {
@@ -129,8 +135,8 @@ pub(super) struct Sampler {
     /// A few results often lack the slow ones, and their own variance then understates their error.
     usual_variance: f64,
     recent_pace: Pace,
-    /// The latencies of the latest successes and timeouts, whatever the limit was.
-    latest: VecDeque<Duration>,
+    /// The latest successes and timeouts, whatever the limit was.
+    latest: VecDeque<PastResult>,
     /// One bit for each of the last 128 results, which is set for a timeout.
     latest_timeouts: u128,
     /// The slowest success or timeout.
@@ -176,10 +182,14 @@ impl Sampler {
         self.latest_timeouts != 0
     }
 
-    /// Returns how much the latest results that took at least this long add to the mean of all the latest.
-    pub fn mean_due_to_results_from(&self, latency: Duration) -> Duration {
-        let slow = self.latest.iter().filter(|took| **took >= latency);
-        slow.sum::<Duration>() / self.latest.len().max(1) as u32
+    /// Returns how much some of the latest results add to the mean of all of them. Those took at least `latency`,
+    /// and have ended within `age`.
+    pub fn mean_due_to_results_from(&self, latency: Duration, age: Duration) -> Duration {
+        let since = self.last_event.saturating_sub(age);
+        let is_counted = |result: &&PastResult| result.took >= latency && result.ended >= since;
+
+        let counted = self.latest.iter().filter(is_counted);
+        counted.map(|result| result.took).sum::<Duration>() / self.latest.len().max(1) as u32
     }
 
     /// Counts the end of a delivery for the pace.
@@ -200,7 +210,10 @@ impl Sampler {
         if self.latest.len() == REMEMBERED_RESULTS {
             self.latest.pop_front();
         }
-        self.latest.push_back(ending.took);
+        self.latest.push_back(PastResult {
+            took: ending.took,
+            ended: ending.now,
+        });
         self.latest_timeouts = self.latest_timeouts << 1 | u128::from(has_timed_out);
 
         let since = self.since.filter(|since| ending.started() >= *since)?;

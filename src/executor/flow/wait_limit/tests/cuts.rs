@@ -94,6 +94,38 @@ fn first_cut_of_a_burst_must_lower_the_latency_by_a_fifth_unless_there_are_rival
 }
 
 #[test]
+fn that_is_checked_for_three_samples_unless_the_latency_has_fallen_by_two_fifths() {
+    let is_kept = |latencies: &[u64]| {
+        let mut path = Path::new(Queue::Proven);
+        assert_eq!(path.round(3_000, &[2_750]), Some(10));
+
+        path.limit.record(ending(3_000, SLOTS, path.now), false);
+        for latency in latencies {
+            path.round(*latency, &[]);
+        }
+        path.round(3_000, &[]).is_some()
+    };
+
+    assert!(is_kept(&[1_799]));
+    assert!(!is_kept(&[1_801, 1_801]));
+    assert!(is_kept(&[1_801, 1_801, 1_801]));
+}
+
+#[test]
+fn useless_cut_of_a_path_that_was_on_time_only_restores_its_concurrency() {
+    let size_after = |was_on_time| {
+        let mut path = Path::suspected();
+        assert_eq!(path.round(2_000, &[1_250]), Some(28));
+
+        path.limit.limit.as_mut().unwrap().was_on_time = was_on_time;
+        path.round(2_000, &[])
+    };
+
+    assert_eq!(size_after(true), Some(SLOTS));
+    assert_eq!(size_after(false), None);
+}
+
+#[test]
 fn first_cut_follows_the_pace_and_aims_for_a_wait_of_750_milliseconds() {
     let mut limit = Path::new(Queue::Proven).limit;
     limit.timeout = TIMEOUT;
@@ -214,6 +246,22 @@ fn cut_is_compared_with_the_quickest_delivery_before_it_if_that_was_slower_than_
 }
 
 #[test]
+fn cut_has_helped_if_over_a_fifth_of_the_deliveries_before_it_have_timed_out_but_no_later_ones() {
+    let is_kept = |timeouts| {
+        let mut path = Path::suspected();
+        assert_eq!(path.round(2_000, &[1_250]), Some(28));
+
+        for _ in 0..timeouts {
+            path.limit.record(ending(2_000, SLOTS, path.now), true);
+        }
+        path.round(2_000, &[]).is_some()
+    };
+
+    assert!(is_kept(12));
+    assert!(!is_kept(11));
+}
+
+#[test]
 fn cut_beside_rivals_must_have_35_percent_of_its_expected_effect() {
     let size_after = |latency| {
         let mut path = Path::limited();
@@ -303,8 +351,9 @@ fn frequent_timeouts_end_a_pause_unless_there_were_some_under_the_cut() {
 
 #[test]
 fn limit_is_cut_whatever_it_has_learned_once_slow_results_add_an_eighth_of_the_timeout() {
-    let size_after = |slow_results| {
+    let size_after = |slow_results, lowest, age| {
         let mut path = Path::limited();
+        path.limit.lowest_latency = millis(lowest);
         path.limit.timeout = TIMEOUT;
         path.limit.limit.as_mut().unwrap().own_latency = Some(millis(2_000));
 
@@ -312,12 +361,21 @@ fn limit_is_cut_whatever_it_has_learned_once_slow_results_add_an_eighth_of_the_t
             let took = if index < slow_results { 5_000 } else { 4_999 };
             path.limit.sampler.record(ending(took, 9, path.now), false);
         }
+
+        path.now += age;
+        path.limit.last_success = millis(path.now);
+        path.limit.on_start(0, millis(path.now));
         path.limit.adjust(sample(3_000), ending(3_000, 9, path.now));
         path.size()
     };
 
-    assert_eq!(size_after(16), Some(9));
-    assert_eq!(size_after(17), Some(5));
+    assert_eq!(size_after(16, 200, 0), Some(9));
+    assert_eq!(size_after(17, 200, 0), Some(5));
+
+    // Those of jobs that take over half a second count for half of the timeout.
+    assert_eq!(size_after(17, 500, 5_001), Some(5));
+    assert_eq!(size_after(17, 501, 5_000), Some(5));
+    assert_eq!(size_after(17, 501, 5_001), Some(9));
 }
 
 #[test]

@@ -6,9 +6,24 @@ use super::*;
 fn limit_grows_ever_faster_without_a_queue_until_it_ends() {
     let mut path = Path::limited();
 
-    let sizes = [(); 10].map(|()| path.round(200, &[]).unwrap());
+    let sizes = [(); 10].map(|()| path.round(330, &[]).unwrap());
     assert_eq!(sizes, [10, 12, 14, 17, 21, 26, 32, 40, 50, 62]);
-    assert_eq!(path.round(200, &[]), None);
+    assert_eq!(path.round(330, &[]), None);
+
+    // Another cut would be on trial.
+    assert_eq!(path.limit.queue, Queue::Suspected);
+}
+
+#[test]
+fn steps_grow_to_half_of_the_size_within_60_milliseconds_and_30_percent_of_the_lowest_latency() {
+    let last_step = |latency| {
+        let mut path = Path::limited();
+        let sizes = [(); 7].map(|()| path.round(latency, &[]).unwrap());
+        (sizes[5], sizes[6])
+    };
+
+    assert_eq!(last_step(319), (42, 60));
+    assert_eq!(last_step(321), (26, 32));
 }
 
 #[test]
@@ -34,7 +49,7 @@ fn limit_grows_again_after_five_guests_with_a_mean_delay_below_100_milliseconds(
         path.round(900, waits)
     };
 
-    assert_eq!(size_after(&[99; 5]), Some(11));
+    assert_eq!(size_after(&[99; 5]), Some(14));
     assert_eq!(size_after(&[101; 5]), Some(9));
     assert_eq!(size_after(&[99; 4]), Some(9));
 }
@@ -55,7 +70,7 @@ fn long_delay_that_the_path_confirms_restrains_growth_for_ten_seconds() {
         let end = ending(slow_result, 40, 4_501 + since);
         limit.sampler = Sampler::default();
         limit.sampler.record(end, false);
-        limit.adjust(sample(300), end);
+        limit.adjust(sample(330), end);
         limit.limit.unwrap().size - 40
     };
 

@@ -97,16 +97,61 @@ fn follower_takes_the_lead_after_two_round_trips_or_two_seconds_without_an_annou
 }
 
 #[test]
-fn follower_grows_and_ends_its_limit_only_with_the_leader() {
+fn follower_grows_and_ends_its_limit_with_the_leader() {
     let (mut leader, _) = leader();
     let mut follower = follower();
-    assert_eq!(follower.round(200, &[]), Some(10));
+    assert_eq!(follower.round(330, &[]), Some(10));
 
     while leader.size().is_some() {
         leader.round(200, &[]);
         follow(&mut follower, announce(&mut leader, 0).unwrap());
         assert_eq!(follower.size(), leader.size());
     }
+}
+
+#[test]
+fn follower_grows_by_a_quarter_from_the_second_sample_without_a_wait_if_its_limit_is_reached() {
+    let sizes = |latency, waits: &[u64]| {
+        let mut path = follower();
+        [(); 2].map(|()| path.round(latency, waits).unwrap())
+    };
+
+    assert_eq!(sizes(319, &[250]), [10, 13]);
+    assert_eq!(sizes(319, &[251]), [10, 10]);
+    assert_eq!(sizes(321, &[]), [10, 10]);
+    assert_eq!(sizes(700, &[99; 5]), [10, 13]);
+
+    let mut path = follower();
+    for _ in 0..2 {
+        path.limit.outgrow_leader(true, 9);
+    }
+    assert_eq!(path.size(), Some(10));
+}
+
+#[test]
+fn cut_takes_the_same_share_of_a_follower_that_has_outgrown_the_leader() {
+    let (mut leader, _) = leader();
+    let mut follower = follower();
+    follower.limit.limit.as_mut().unwrap().size = 30;
+
+    assert_eq!(leader.round(1_000, &[750]), Some(5));
+    follow(&mut follower, announce(&mut leader, 0).unwrap());
+    assert_eq!(follower.size(), Some(15));
+}
+
+#[test]
+fn follower_leaves_only_a_limit_that_has_taken_two_thirds_of_its_concurrency() {
+    let has_left = |in_flight| {
+        let mut path = bystander(3_000);
+        path.limit
+            .follow(leader().1, false, in_flight, millis(path.now));
+        path.limit.record(ending(3_000, SLOTS, path.now), false);
+
+        [(); 2].map(|()| path.round(3_000, &[]))[1].is_none()
+    };
+
+    assert!(has_left(30));
+    assert!(!has_left(29));
 }
 
 #[test]

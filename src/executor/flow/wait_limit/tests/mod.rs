@@ -3,6 +3,7 @@
 mod cuts;
 mod growth;
 mod lead;
+mod newcomer;
 mod path;
 mod signs;
 
@@ -28,6 +29,7 @@ fn ending(took: u64, in_flight: u32, now: u64) -> Ending {
         is_late: true,
         is_blameless: false,
         has_rivals: false,
+        has_followers: false,
         now: millis(now),
     }
 }
@@ -108,6 +110,20 @@ fn burst_is_held_if_it_has_16_deliveries_that_take_up_to_a_quarter_of_their_time
     assert!(is_held(2_500, 16));
     assert!(!is_held(2_500, 15));
     assert!(!is_held(2_501, 16));
+}
+
+#[test]
+fn slower_burst_is_held_if_its_last_delivery_would_time_out_at_the_pace_of_the_first() {
+    let is_held = |interval: u64| {
+        let mut limit = unlimited();
+        for took in [0, 1, 2].map(|index| 4_500 + index * interval) {
+            limit.on_success(ending(took, SLOTS, took), TIMEOUT, None);
+        }
+        limit.size(millis(4_700)).is_some()
+    };
+
+    assert!(is_held(100));
+    assert!(!is_held(99));
 }
 
 #[test]

@@ -20,6 +20,26 @@ fn burst_shows_a_queue_if_its_replacements_are_slower_by_150_milliseconds() {
     assert_eq!(successes_until_queue(SLOTS, 10), None);
 }
 
+#[test]
+fn node_of_a_cluster_needs_three_times_the_evidence() {
+    let overtakers = |has_followers| {
+        let success = |took, now| Ending {
+            has_followers,
+            ..ending(took, 16, now)
+        };
+
+        let mut onset = Onset::new(16, Duration::ZERO);
+        onset.shows_queue(success(2_000, 2_000));
+        for _ in 0..16 {
+            onset.on_start(16, millis(2_000));
+        }
+        (1..=16).find(|_| onset.shows_queue(success(200, 2_200)))
+    };
+
+    assert_eq!(overtakers(false), Some(8));
+    assert_eq!(overtakers(true), Some(9));
+}
+
 /// Returns how many deliveries that take this long show a queue after a burst's first success of two seconds.
 fn overtakers_until_queue(size: u32, later_starts: u32, took: u64) -> Option<u32> {
     let mut onset = Onset::new(size, Duration::ZERO);

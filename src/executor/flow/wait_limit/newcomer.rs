@@ -1,0 +1,204 @@
+//! Keeps a second backlog from flooding a receiver in which another one has already found a queue.
+//!
+//! The newcomer's jobs may be much slower, and its own results would show that only after it has sent a full burst.
+//! So it starts with a few deliveries, and the other backlogs of the origin serve as *witnesses*. If the newcomer
+//! takes some of their workers, their rate falls, and it stays limited. Otherwise it is released.
+
+use std::time::Duration;
+
+use super::limit::Limit;
+use super::witnesses::Witnesses;
+use super::{Ending, Queue, WAIT_TARGET, WaitLimit};
+use crate::bugs::{self, Bug};
+
+/// A path is new if it has had no success for this long.
+pub(super) const NEW_AFTER: Duration = Duration::from_secs(2);
+/// A newcomer that could have started all its tasks at once is held for at most this long, so that it stays on time.
+const PATIENCE: Duration = Duration::from_millis(800);
+/// Any other gets an ordinary limit after this long, or is released if its jobs are still running.
+const LENGTH_MAX: Duration = Duration::from_secs(15);
+/// Tasks that are submitted one by one take longer to exceed the slots. They are a stream while at least this many wait,
+/// and the latest has arrived within this time.
+const STREAM_WAITING_MIN: usize = 5;
+const STREAM_GAP_MAX: Duration = Duration::from_millis(400);
+/// Each review that finds the witnesses stalled holds a stream for this long.
+const STREAM_EXTENSION: Duration = Duration::from_millis(200);
+/// They have stalled if they have had less than this share of at least this many expected successes.
+const STALL_SHARE: f64 = 0.4;
+const STALL_EXPECTED_MIN: f64 = 2.5;
+/// A newcomer is judged once the witnesses should have had this many successes, and after at least this long.
+const EXPECTED_MIN: f64 = 6.0;
+const COUNTING_TIME_MIN: Duration = Duration::from_millis(300);
+/// It is released if they have had this share of them, and their latency has risen by at most this factor.
+const UNAFFECTED_SHARE: f64 = 0.8;
+const UNAFFECTED_LATENCY_FACTOR: u32 = 2;
+/// It shares their workers if they lack that share by this many standard deviations.
+const SHARING_DEVIATIONS: f64 = 2.0;
+
+/// What the witnesses say about a newcomer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Unclear,
+    OwnWorkers,
+    SharedWorkers,
+}
+
+#[derive(Debug)]
+pub(super) struct Newcomer {
+    size: u32,
+    since: Duration,
+    /// Whether it would be late without the limit too.
+    is_backlog: bool,
+    /// Otherwise it is held until then.
+    patience_until: Duration,
+    /// The most tasks that have waited, and when that number last rose.
+    waiting: usize,
+    last_arrival: Duration,
+    /// The state of the witnesses when it arrived.
+    before: Witnesses,
+    /// When their deliveries from before that had returned, and the number of their successes by then.
+    counted_from: Duration,
+    successes_before: u32,
+}
+
+impl Newcomer {
+    fn ends_at(&self) -> Duration {
+        let deadline = self.since + LENGTH_MAX;
+        if self.is_backlog || bugs::on(Bug::NewcomerOnTimeIsHeld) {
+            return deadline;
+        }
+        self.patience_until.min(deadline)
+    }
+
+    /// A backlog stays held until the next review.
+    pub fn limit(&self, now: Duration) -> Option<u32> {
+        (self.is_backlog || now < self.ends_at()).then_some(self.size)
+    }
+
+    fn count_waiting(&mut self, waiting: usize, slots: u32, now: Duration) {
+        if waiting > self.waiting {
+            self.waiting = waiting;
+            self.last_arrival = now;
+        }
+        self.is_backlog = self.waiting + self.size as usize > slots as usize;
+    }
+
+    /// Keeps holding a stream of tasks for as long as its first deliveries seem to have taken most of the workers.
+    fn extend_patience(&mut self, witnesses: &Witnesses, now: Duration) {
+        let is_stream =
+            self.waiting >= STREAM_WAITING_MIN && now <= self.last_arrival + STREAM_GAP_MAX;
+
+        let (count, expected) = self.successes_of(witnesses, now);
+        let have_stalled = expected >= STALL_EXPECTED_MIN && count < STALL_SHARE * expected;
+        if is_stream && have_stalled && !bugs::on(Bug::StreamOfTasksFloodsQueue) {
+            self.patience_until = self.patience_until.max(now + STREAM_EXTENSION);
+        }
+    }
+
+    /// Returns how many successes the witnesses have had beside it, and how many their earlier rate would give.
+    fn successes_of(&self, witnesses: &Witnesses, now: Duration) -> (f64, f64) {
+        let count = witnesses.successes.wrapping_sub(self.successes_before);
+        let elapsed = now.saturating_sub(self.counted_from);
+        let expected = self.before.rate(self.since) * elapsed.as_secs_f64();
+        (f64::from(count), expected)
+    }
+
+    fn judge(&mut self, witnesses: &Witnesses, now: Duration) -> Verdict {
+        // The deliveries that were ahead of the newcomer's in the queue are not delayed by them.
+        if witnesses.last_start < self.since {
+            self.counted_from = witnesses.last_end.max(self.since);
+            self.successes_before = witnesses.successes;
+        }
+
+        let (count, expected) = self.successes_of(witnesses, now);
+        if expected < EXPECTED_MIN || now < self.counted_from + COUNTING_TIME_MIN {
+            return Verdict::Unclear;
+        }
+
+        let shortfall = UNAFFECTED_SHARE * expected - count;
+        let latency_max = UNAFFECTED_LATENCY_FACTOR * self.before.round_trip;
+        if shortfall <= 0.0 && witnesses.round_trip <= latency_max {
+            Verdict::OwnWorkers
+        } else if shortfall > SHARING_DEVIATIONS * expected.sqrt() {
+            Verdict::SharedWorkers
+        } else {
+            Verdict::Unclear
+        }
+    }
+
+    /// Returns whether a success cannot have waited in the witnesses' queue.
+    fn has_bypassed_queue(&self, success: Ending) -> bool {
+        success.took < self.before.wait.max(WAIT_TARGET) / 2 && !bugs::on(Bug::QuickNewcomerIsHeld)
+    }
+}
+
+impl WaitLimit {
+    /// Holds a path that is new at the deliveries that it has in flight, because other backlogs have found a queue.
+    pub fn arrive_beside(&mut self, witnesses: &Witnesses, in_flight: u32, now: Duration) {
+        let is_new = std::mem::take(&mut self.is_new) && self.limit.is_none();
+        if !is_new || bugs::on(Bug::NewcomerFloodsQueue) {
+            return;
+        }
+
+        self.newcomer = Some(Box::new(Newcomer {
+            size: in_flight,
+            since: now,
+            is_backlog: false,
+            patience_until: now + PATIENCE,
+            waiting: 0,
+            last_arrival: now,
+            before: *witnesses,
+            counted_from: now,
+            successes_before: witnesses.successes,
+        }));
+    }
+
+    /// Decides about a newcomer that has tasks `waiting`. `slots` is the most that it could have in flight.
+    pub fn review(&mut self, witnesses: &Witnesses, waiting: usize, slots: u32, now: Duration) {
+        self.newcomer
+            .take_if(|newcomer| newcomer.limit(now).is_none());
+        let Some(newcomer) = &mut self.newcomer else {
+            return;
+        };
+
+        let verdict = newcomer.judge(witnesses, now);
+        if verdict == Verdict::OwnWorkers && !bugs::on(Bug::NewcomerIsNeverReleased) {
+            self.newcomer = None;
+            return;
+        }
+
+        newcomer.count_waiting(waiting, slots, now);
+        newcomer.extend_patience(witnesses, now);
+
+        // The ordinary limit needs to know how long the jobs take, or it would believe them to be stuck.
+        let round_trip = self.sampler.latency_at_recent_pace();
+        let has_result = !round_trip.is_zero();
+        let is_sharing = verdict == Verdict::SharedWorkers && has_result;
+        if !newcomer.is_backlog || (!is_sharing && now < newcomer.ends_at()) {
+            return;
+        }
+
+        if has_result {
+            let mut limit = Limit::new(newcomer.size, round_trip, now);
+            limit.initial_size = slots;
+            self.limit = Some(limit);
+            self.queue = Queue::Proven;
+            self.round_trip = round_trip;
+        }
+        self.newcomer = None;
+    }
+
+    pub fn release_newcomer(&mut self) {
+        self.newcomer = None;
+    }
+
+    /// Releases a newcomer after a success, unless it is still held and the success may have waited in the queue.
+    pub(super) fn review_success(&mut self, success: Ending) {
+        self.is_new = false;
+        self.newcomer.take_if(|newcomer| {
+            !success.is_late
+                || newcomer.limit(success.now).is_none()
+                || newcomer.has_bypassed_queue(success)
+        });
+    }
+}

@@ -1,0 +1,198 @@
+//! How a path starts beside backlogs that have found a queue.
+
+use super::*;
+
+const ARRIVAL: u64 = 60_000;
+
+/// A newcomer beside a limited backlog, which has had ten deliveries in flight. Times are in milliseconds.
+struct Origin {
+    backlog: WaitLimit,
+    witnesses: Witnesses,
+    newcomer: WaitLimit,
+    waiting: usize,
+    now: u64,
+}
+
+impl Origin {
+    /// The backlog's successes have ended at this interval.
+    fn new(interval: u64, waiting: usize) -> Origin {
+        let mut origin = Origin {
+            backlog: Path::limited().limit,
+            witnesses: Witnesses::default(),
+            newcomer: WaitLimit::new(4, Duration::ZERO, millis(ARRIVAL)),
+            waiting,
+            now: ARRIVAL - 50 * interval,
+        };
+
+        origin.backlog.sampler = Sampler::new(millis(origin.now));
+        for _ in 0..50 {
+            origin.now += interval;
+            let success = ending(10 * interval, 10, origin.now);
+            origin.backlog.sampler.count(success);
+            origin.report(success);
+        }
+
+        origin
+            .newcomer
+            .arrive_beside(&origin.witnesses, 5, millis(ARRIVAL));
+        origin.review();
+        origin
+    }
+
+    fn report(&mut self, success: Ending) {
+        self.backlog.report_success(&mut self.witnesses, success);
+    }
+
+    /// Returns the newcomer's size after a review.
+    fn review(&mut self) -> Option<u32> {
+        let now = millis(self.now);
+        self.newcomer.review(&self.witnesses, self.waiting, 64, now);
+        self.newcomer.size(now)
+    }
+
+    /// Reviews the newcomer at this time after its arrival, by when the backlog has had this many later successes.
+    fn review_after(&mut self, elapsed: u64, successes: u32) -> Option<u32> {
+        self.now = ARRIVAL + elapsed;
+        for _ in 0..successes {
+            self.report(ending(elapsed, 10, self.now));
+        }
+        self.review()
+    }
+
+    fn succeed(&mut self, took: u64) {
+        let success = ending(took, 5, ARRIVAL + took);
+        self.newcomer.on_success(success, TIMEOUT, None);
+    }
+}
+
+#[test]
+fn path_is_a_newcomer_after_two_seconds_without_a_success() {
+    let is_held = |in_flight, idle_for: u64| {
+        let mut limit = WaitLimit::new(in_flight, millis(ARRIVAL - idle_for), millis(ARRIVAL));
+        limit.arrive_beside(&Witnesses::default(), in_flight + 1, millis(ARRIVAL));
+        limit.size(millis(ARRIVAL)).is_some()
+    };
+
+    assert!(is_held(4, 2_000));
+    assert!(!is_held(4, 1_999));
+    assert!(!is_held(5, 2_000));
+}
+
+#[test]
+fn queue_is_remembered_for_a_round_trip_and_at_least_two_seconds() {
+    let is_known = |interval, delay| {
+        let witnesses = Origin::new(interval, 0).witnesses;
+        witnesses.have_found_queue(millis(ARRIVAL + delay))
+    };
+
+    assert!(is_known(50, 1_999));
+    assert!(!is_known(50, 2_000));
+    assert!(is_known(300, 2_999));
+    assert!(!is_known(300, 3_001));
+}
+
+#[test]
+fn newcomer_that_fits_into_the_slots_is_held_for_800_milliseconds() {
+    assert_eq!(Origin::new(500, 59).review_after(799, 0), Some(5));
+    assert_eq!(Origin::new(500, 59).review_after(800, 0), None);
+    assert_eq!(Origin::new(500, 60).review_after(800, 0), Some(5));
+}
+
+#[test]
+fn stream_of_five_tasks_is_held_200_milliseconds_longer_if_the_backlogs_stall() {
+    let size = |interval, successes, waiting, arrived_at, elapsed| {
+        let mut origin = Origin::new(interval, 1);
+        origin.waiting = waiting;
+        origin.review_after(arrived_at, 0);
+        origin.review_after(750, successes);
+        origin.review_after(elapsed, 0)
+    };
+
+    assert_eq!(size(299, 0, 5, 350, 949), Some(5));
+    assert_eq!(size(299, 0, 5, 350, 950), None);
+
+    assert_eq!(size(301, 0, 5, 350, 800), None);
+    assert_eq!(size(299, 0, 4, 350, 800), None);
+    assert_eq!(size(299, 0, 5, 349, 800), None);
+
+    assert_eq!(size(149, 2, 5, 350, 800), Some(5));
+    assert_eq!(size(151, 2, 5, 350, 800), None);
+}
+
+#[test]
+fn newcomer_is_released_once_the_backlogs_have_had_four_fifths_of_six_expected_successes() {
+    assert_eq!(Origin::new(100, 100).review_after(601, 6), None);
+    assert_eq!(Origin::new(100, 100).review_after(599, 6), Some(5));
+
+    assert_eq!(Origin::new(100, 100).review_after(999, 8), None);
+    assert_eq!(Origin::new(100, 100).review_after(1_001, 8), Some(5));
+
+    assert_eq!(Origin::new(10, 100).review_after(300, 30), None);
+    assert_eq!(Origin::new(10, 100).review_after(299, 30), Some(5));
+}
+
+#[test]
+fn successes_that_were_ahead_of_the_newcomer_do_not_release_it() {
+    let mut origin = Origin::new(100, 100);
+    for _ in 0..9 {
+        origin.now += 100;
+        origin.report(ending(1_000, 10, origin.now));
+        assert_eq!(origin.review(), Some(5));
+    }
+}
+
+#[test]
+fn newcomer_is_not_released_while_the_latency_of_the_backlogs_has_doubled() {
+    let size = |round_trip| {
+        let mut origin = Origin::new(100, 100);
+        origin.backlog.sampler = Sampler::default();
+        origin.backlog.sampler.count(ending(1, 1, round_trip));
+        origin.review_after(1_000, 10)
+    };
+
+    assert_eq!(size(1_999), None);
+    assert_eq!(size(2_001), Some(5));
+}
+
+#[test]
+fn success_in_half_of_the_backlogs_wait_or_125_milliseconds_releases_a_newcomer() {
+    let is_released = |interval, took| {
+        let mut origin = Origin::new(interval, 100);
+        origin.succeed(took);
+        !origin.newcomer.is_newcomer()
+    };
+
+    assert!(is_released(100, 399));
+    assert!(!is_released(100, 401));
+    assert!(is_released(25, 124));
+    assert!(!is_released(25, 125));
+}
+
+#[test]
+fn newcomer_gets_a_limit_if_the_backlogs_fall_two_deviations_short_or_after_15_seconds() {
+    let is_limited = |elapsed, successes| {
+        let mut origin = Origin::new(100, 100);
+        origin.succeed(2_000);
+
+        assert_eq!(origin.review_after(elapsed, successes), Some(5));
+        origin.newcomer.limit.is_some()
+    };
+
+    assert!(is_limited(2_500, 9));
+    assert!(!is_limited(2_500, 11));
+    assert!(!is_limited(14_999, 110));
+    assert!(is_limited(15_000, 110));
+}
+
+#[test]
+fn newcomer_whose_jobs_are_still_running_after_15_seconds_is_released() {
+    assert_eq!(Origin::new(100, 100).review_after(14_999, 0), Some(5));
+    assert_eq!(Origin::new(100, 100).review_after(15_000, 0), None);
+}
+
+#[test]
+fn idle_keys_pass_a_newcomer_every_300_milliseconds() {
+    let mut newcomer = Origin::new(100, 100).newcomer;
+    newcomer.on_start(5, millis(ARRIVAL));
+    assert_eq!(newcomer.next_pass(), millis(ARRIVAL + 300));
+}

@@ -1,0 +1,93 @@
+//! Another path begins to send while a mailing is limited for the long queue of its receiver.
+
+use horolog::model::NodeId;
+
+use crate::case::{Case, Verdict, require};
+use crate::cluster::TaskReport;
+use crate::handover::run;
+use crate::long_queue::{mean_in_flight, streams};
+use crate::unequal_backends::count_timeouts;
+use crate::workload::*;
+
+const WORKERS: u64 = 6;
+
+/// Returns a mailing with jobs of `first` ms, a later one with jobs of about `second` ms, and orders.
+fn mailings(case: &mut Case, first: u64, second: u64) -> [Stream; 3] {
+    let [mut mailing, orders] = streams(case, WORKERS, first);
+    mailing.timeout = 10 * SECOND;
+
+    let start = 40 * SECOND + case.below(5 * SECOND);
+    let later = Stream {
+        app: case.below(2),
+        paths: 2..3,
+        period: start..start + 1,
+        batch: 300,
+        latency: Latency::Between {
+            shortest: second * 8 / 10,
+            longest: second * 12 / 10,
+        },
+        capacity: Some(Capacity::PoolOf(0)),
+        ..mailing.clone()
+    };
+    [mailing, later, orders]
+}
+
+/// The second mailing's slots would hold several times what the workers can serve before the timeout.
+pub fn check_slower_mailing(case: &mut Case) -> Verdict {
+    let (nodes, latency) = case.pick(&[(1, 2 * SECOND), (3, SECOND), (3, 2 * SECOND)]);
+    let mut streams = Vec::from(mailings(case, 200, latency));
+    if case.one_in(3) {
+        streams.pop();
+    }
+
+    require_no_flood(case, streams, nodes)
+}
+
+fn require_no_flood(case: &mut Case, streams: Vec<Stream>, nodes: NodeId) -> Verdict {
+    let start = streams[1].period.start;
+    let tasks = run(case, streams, nodes);
+
+    let timeouts = count_timeouts(&tasks, start) - count_timeouts(&tasks, start + 40 * SECOND);
+    require!(timeouts <= 10, "{timeouts} requests timed out");
+    Ok(())
+}
+
+/// Its tasks are submitted one by one, so the first ones could as well be steady traffic.
+pub fn check_mailing_that_is_submitted_slowly(case: &mut Case) -> Verdict {
+    let mut streams = mailings(case, 100, 2 * SECOND);
+    let start = streams[1].period.start;
+    streams[1].period.end = start + 10 * SECOND;
+    streams[1].interval = case.pick(&[20, 30]);
+    streams[1].batch = 1;
+
+    require_no_flood(case, streams.into(), 1)
+}
+
+pub fn check_mailing_with_workers_of_its_own(case: &mut Case) -> Verdict {
+    let nodes: NodeId = case.pick(&[1, 3]);
+    let latency = case.pick(&[SECOND, 6 * SECOND]);
+    let mut streams = mailings(case, 200, latency);
+    streams[1].capacity = None;
+    streams[1].batch = nodes * PER_TARGET * 30 * SECOND / latency;
+
+    let start = streams[1].period.start;
+    let tasks = run(case, streams, nodes);
+
+    let in_flight =
+        mean_in_flight(&tasks[1], None, start + 5 * SECOND..start + 17 * SECOND) / nodes;
+    require!(in_flight >= 25, "the mailing had {in_flight} in flight");
+    Ok(())
+}
+
+/// The batch is on time when it is alone, because it fits into the slots or its jobs are quick.
+pub fn check_batch_with_workers_of_its_own(case: &mut Case) -> Verdict {
+    let (latency, batch) = case.pick(&[(3 * SECOND, 12), (40, 150)]);
+    let mut streams = mailings(case, SECOND, latency);
+    streams[1].capacity = None;
+    streams[1].batch = batch;
+
+    let tasks = run(case, streams, 1);
+    let lateness = tasks[1].iter().map(TaskReport::lateness).max().unwrap();
+    require!(lateness <= SECOND, "the batch was {lateness} ms late");
+    Ok(())
+}
