@@ -87,7 +87,7 @@ macro_rules! with_wait_limit_bugs {
         QueueCreepsUpToTimeout = "queue-creeps-up-to-timeout",
         /// Seeded bug: a second backlog starts with all its slots although the first has found a queue.
         NewcomerFloodsQueue = "newcomer-floods-queue",
-        /// Seeded bug: a second backlog is released because its tasks are submitted too slowly to exceed its slots at once.
+        /// Seeded bug: a second backlog that has yet to exceed its slots is released although it has stalled the first.
         StreamOfTasksFloodsQueue = "stream-of-tasks-floods-queue",
         /// Seeded bug: a second backlog stays held although it does not slow the first one down.
         NewcomerIsNeverReleased = "newcomer-is-never-released",
@@ -95,10 +95,10 @@ macro_rules! with_wait_limit_bugs {
         NewcomerOnTimeIsHeld = "newcomer-on-time-is-held",
         /// Seeded bug: a second backlog stays held although its requests are too quick to have queued.
         QuickNewcomerIsHeld = "quick-newcomer-is-held",
+        /// Seeded bug: a batch that exceeds the slots is held as a backlog although its jobs are quick enough to be on time.
+        QuickBatchTakenForBacklog = "quick-batch-taken-for-backlog",
         /// Seeded bug: a node keeps to another's limit although its own requests do not wait.
         FollowerHeldToWeakestReceiver = "follower-held-to-weakest-receiver",
-        /// Seeded bug: a burst that has waited behind those of other nodes is topped up until it times out.
-        LateBurstToppedUp = "late-burst-topped-up",
         /// Seeded bug: slow jobs are cut for results that met a queue long ago.
         PastQueueCutsSlowJobs = "past-queue-cuts-slow-jobs",
         /// Seeded bug: a cut counts as useless although it has ended the timeouts.

@@ -395,29 +395,6 @@ pub fn check_unequal_sidecars(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// The first requests of three nodes are twice what the workers can serve in time, and arrive one node after the other.
-pub fn check_bursts_of_a_cluster(case: &mut Case) -> Verdict {
-    let (workers, latency) = case.pick(&[(4, 500), (8, SECOND)]);
-    let [mut mailing, _] = mailing_and_orders(workers, latency);
-    mailing.capacity = Some(Capacity::Pool {
-        workers,
-        queue: 2_048,
-    });
-    mailing.timeout = 10 * SECOND;
-    mailing.transit = 0;
-
-    let period = mailing.period.start + SECOND..mailing.period.start + mailing.timeout;
-    let tasks = run(case, [mailing], 3);
-    let requests = tasks[0].iter().flat_map(|task| &task.requests);
-    let replacements = requests
-        .filter(|request| request.node != 1 && period.contains(&request.start))
-        .count();
-
-    // Each node replaces two, in case they overtake its burst.
-    require!(replacements <= 4, "{replacements} requests were replaced");
-    Ok(())
-}
-
 /// Many of the first requests time out, and the slow jobs then take long to push those out of a node's statistics.
 pub fn check_slow_jobs_after_timeouts(case: &mut Case) -> Verdict {
     let (workers, latency) = case.pick(&[(24, 2 * SECOND), (40, 3 * SECOND)]);
@@ -436,6 +413,26 @@ pub fn check_slow_jobs_after_timeouts(case: &mut Case) -> Verdict {
         in_flight >= workers * 9 / 10,
         "{workers} workers had {in_flight} requests"
     );
+    Ok(())
+}
+
+/// There is no queue, but the longest jobs exceed the timeout.
+pub fn check_slow_jobs_of_which_a_few_time_out(case: &mut Case) -> Verdict {
+    let nodes = case.pick(&[1, 3]);
+    let [mailing, _] = mailing_and_orders(2 * nodes * PER_TARGET, 7 * SECOND);
+    let mailing = Stream {
+        capacity: None,
+        timeout: 10 * SECOND,
+        latency: Latency::Between {
+            shortest: case.pick(&[3_500, 5_000]),
+            longest: 10_500,
+        },
+        ..mailing
+    };
+
+    let tasks = run(case, [mailing], nodes);
+    let in_flight = mean_in_flight(&tasks[0], None, 20 * SECOND..100 * SECOND) / nodes;
+    require!(in_flight >= 40, "a node had {in_flight} in flight");
     Ok(())
 }
 

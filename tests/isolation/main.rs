@@ -1392,12 +1392,22 @@ fn node_outgrows_the_limit_for_the_long_queue_at_a_weaker_sidecar() {
 }
 
 #[test]
-fn burst_that_has_waited_behind_those_of_other_nodes_is_not_topped_up() {
-    check_seeds(1, long_queue::check_bursts_of_a_cluster);
+fn slow_jobs_keep_their_workers_busy_once_the_first_timeouts_are_over() {
+    check_seeds(2, long_queue::check_slow_jobs_after_timeouts);
+    replay_seeds(&[11, 57], long_queue::check_slow_jobs_after_timeouts);
 }
 
 #[test]
-fn slow_jobs_keep_their_workers_busy_once_the_first_timeouts_are_over() {
-    check_seeds(2, long_queue::check_slow_jobs_after_timeouts);
-    replay_seeds(&[12, 34], long_queue::check_slow_jobs_after_timeouts);
+fn slow_jobs_keep_their_concurrency_although_the_longest_time_out() {
+    check_seeds(4, long_queue::check_slow_jobs_of_which_a_few_time_out);
+}
+
+#[test]
+fn small_mailing_does_not_flood_a_long_queue() {
+    check_seeds(2, second_mailing::check_small_mailing);
+}
+
+#[test]
+fn stream_with_workers_of_its_own_is_on_time_beside_a_long_queue() {
+    check_seeds(2, second_mailing::check_stream_with_workers_of_its_own);
 }

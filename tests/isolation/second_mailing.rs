@@ -63,6 +63,31 @@ pub fn check_mailing_that_is_submitted_slowly(case: &mut Case) -> Verdict {
     require_no_flood(case, streams.into(), 1)
 }
 
+/// It fits into the slots, but is more than the workers can serve before the timeout.
+pub fn check_small_mailing(case: &mut Case) -> Verdict {
+    let mut streams = mailings(case, 100, 2 * SECOND);
+    streams[1].batch = case.pick(&[45, 55]);
+    require_no_flood(case, streams.into(), 1)
+}
+
+/// Under a hold, its tasks would soon exceed the slots, although it needs only half of them.
+pub fn check_stream_with_workers_of_its_own(case: &mut Case) -> Verdict {
+    let mut streams = mailings(case, SECOND, 300);
+    streams[1].capacity = None;
+    streams[1].period.end += 20 * SECOND;
+    streams[1].interval = 10;
+    streams[1].batch = 1;
+
+    let tasks = run(case, streams, 1);
+    require_on_time(&tasks[1])
+}
+
+fn require_on_time(tasks: &[TaskReport]) -> Verdict {
+    let lateness = tasks.iter().map(TaskReport::lateness).max().unwrap();
+    require!(lateness <= SECOND, "a task was {lateness} ms late");
+    Ok(())
+}
+
 pub fn check_mailing_with_workers_of_its_own(case: &mut Case) -> Verdict {
     let nodes: NodeId = case.pick(&[1, 3]);
     let latency = case.pick(&[SECOND, 6 * SECOND]);
@@ -87,7 +112,5 @@ pub fn check_batch_with_workers_of_its_own(case: &mut Case) -> Verdict {
     streams[1].batch = batch;
 
     let tasks = run(case, streams, 1);
-    let lateness = tasks[1].iter().map(TaskReport::lateness).max().unwrap();
-    require!(lateness <= SECOND, "the batch was {lateness} ms late");
-    Ok(())
+    require_on_time(&tasks[1])
 }

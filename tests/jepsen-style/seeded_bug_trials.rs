@@ -317,12 +317,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::NodesCutAlone
         | Bug::QueueCreepsUpToTimeout
         | Bug::NewcomerFloodsQueue
+        | Bug::QuickBatchTakenForBacklog
         | Bug::StreamOfTasksFloodsQueue
         | Bug::NewcomerIsNeverReleased
         | Bug::NewcomerOnTimeIsHeld
         | Bug::QuickNewcomerIsHeld
         | Bug::FollowerHeldToWeakestReceiver
-        | Bug::LateBurstToppedUp
         | Bug::PastQueueCutsSlowJobs
         | Bug::CutThatEndsTimeoutsIsUndone
         | Bug::UndoneCutReleasesFlood

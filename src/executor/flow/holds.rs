@@ -214,6 +214,10 @@ impl Flows {
                 "requests start a few milliseconds apart, in case the receiver has no room for them all".to_owned(),
                 "If it has too few workers, limit it with `horolog endpoint set --concurrency`.",
             ),
+            (GateKind::Wait, _) if self.gates.is_newcomer(key) => (
+                "another path waits in the receiver's queue, so these requests start a few at a time until it is clear whether they share its workers".to_owned(),
+                "If the two paths share workers, give the receiver more. Otherwise this ends within seconds.",
+            ),
             (GateKind::Wait, _) => (
                 format!(
                     "these requests seem to wait in the receiver's queue, so they go {} at a time",

@@ -61,6 +61,13 @@ impl Gates {
         self.scopes.get(&key.path())?.wait_limit.as_ref()?.size(now)
     }
 
+    /// Returns whether that is only because the path has just begun to send beside another backlog.
+    pub fn is_newcomer(&self, key: &FlowKey) -> bool {
+        let path = self.scopes.get(&key.path());
+        path.and_then(|path| path.wait_limit.as_ref())
+            .is_some_and(|limit| limit.is_newcomer())
+    }
+
     /// Returns the gate of that limit.
     pub fn wait_gate(&self, key: &FlowKey, now: Duration) -> Option<Gate> {
         let path = self.scopes.get(&key.path())?;

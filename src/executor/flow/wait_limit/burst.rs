@@ -17,8 +17,7 @@ const START_SPREAD_MAX: Duration = Duration::from_millis(400);
 const SIZE_MIN: u32 = 16;
 /// This many successes are replaced all the same, so that a later request can overtake the burst.
 const PROBES: u32 = 2;
-/// A first success that takes more than the timeout divided by this may be a slow job, or may have waited behind the
-/// bursts of other nodes or paths. The burst is then held only if its rest would time out at the pace of the first ones.
+/// Jobs that take more than the timeout divided by this leave no time to tell a queue from their own length.
 const SLOW_JOB_DIVISOR: u32 = 4;
 
 /// The deliveries that a path has started together, before any of them succeeded.
@@ -28,8 +27,6 @@ pub(super) struct Burst {
     started: Option<Duration>,
     /// The number of deliveries in flight at that success.
     pub size: u32,
-    /// How long that success took, and the number of successes since then, including it.
-    first_latency: Duration,
     successes: u32,
     last_success: Duration,
     limit: u32,
@@ -40,12 +37,6 @@ pub(super) struct Burst {
 impl Burst {
     pub fn limit(&self, now: Duration) -> Option<u32> {
         (now < self.limited_until && self.limit < self.size).then_some(self.limit)
-    }
-
-    /// Returns how long its last delivery will take if they go on ending at the same pace. The latest took `took`.
-    fn last_latency(&self, took: Duration) -> Duration {
-        let interval = took.saturating_sub(self.first_latency) / (self.successes - 1);
-        took + interval * self.size.saturating_sub(self.successes)
     }
 
     pub fn on_success(&mut self, success: Ending, timeout: Duration) {
@@ -60,8 +51,7 @@ impl Burst {
         self.last_success = now;
         self.limited_until = now;
 
-        if is_first && in_flight >= SIZE_MIN {
-            self.first_latency = took;
+        if is_first && in_flight >= SIZE_MIN && took <= timeout / SLOW_JOB_DIVISOR {
             self.started = Some(started);
             self.size = in_flight;
             self.successes = 0;
@@ -74,11 +64,6 @@ impl Burst {
 
         self.successes += 1;
         if self.successes <= PROBES {
-            return;
-        }
-
-        let is_slow = self.first_latency > timeout / SLOW_JOB_DIVISOR;
-        if is_slow && (self.last_latency(took) < timeout || bugs::on(Bug::LateBurstToppedUp)) {
             return;
         }
 

@@ -233,6 +233,8 @@ impl WaitLimit {
 
     /// Records the start of a delivery that meets this many others.
     pub fn on_start(&mut self, others: usize, now: Duration) {
+        self.is_new |= others == 0 && now >= self.last_success + NEW_AFTER;
+
         let is_pass = self.size(now).is_some_and(|size| others >= size as usize);
         if is_pass {
             self.last_pass = now;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::limit::Limit;
 use super::witnesses::Witnesses;
-use super::{Ending, Queue, WAIT_TARGET, WaitLimit};
+use super::{Ending, Queue, WAIT_TARGET, WATCHED_FROM, WaitLimit};
 use crate::bugs::{self, Bug};
 
 /// A path is new if it has had no success for this long.
@@ -17,14 +17,14 @@ pub(super) const NEW_AFTER: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_millis(800);
 /// Any other gets an ordinary limit after this long, or is released if its jobs are still running.
 const LENGTH_MAX: Duration = Duration::from_secs(15);
-/// Tasks that are submitted one by one take longer to exceed the slots. They are a stream while at least this many wait,
-/// and the latest has arrived within this time.
-const STREAM_WAITING_MIN: usize = 5;
-const STREAM_GAP_MAX: Duration = Duration::from_millis(400);
-/// Each review that finds the witnesses stalled holds a stream for this long.
-const STREAM_EXTENSION: Duration = Duration::from_millis(200);
+/// A backlog is on time alone if its last task would start within this time.
+const LATENESS_MAX: Duration = Duration::from_secs(1);
+/// The witnesses may keep any newcomer held from this many waiting tasks on, if their round trip fits into its patience.
+const WAITING_MIN: usize = 5;
+/// Each review that finds them stalled holds it for this long.
+const STALL_EXTENSION: Duration = Duration::from_millis(200);
 /// They have stalled if they have had less than this share of at least this many expected successes.
-const STALL_SHARE: f64 = 0.4;
+const STALL_SHARE: f64 = 0.3;
 const STALL_EXPECTED_MIN: f64 = 2.5;
 /// A newcomer is judged once the witnesses should have had this many successes, and after at least this long.
 const EXPECTED_MIN: f64 = 6.0;
@@ -47,13 +47,11 @@ enum Verdict {
 pub(super) struct Newcomer {
     size: u32,
     since: Duration,
-    /// Whether it would be late without the limit too.
+    /// Whether it would be late without the limit too, or has clearly taken the witnesses' workers.
     is_backlog: bool,
+    has_stalled_witnesses: bool,
     /// Otherwise it is held until then.
     patience_until: Duration,
-    /// The most tasks that have waited, and when that number last rose.
-    waiting: usize,
-    last_arrival: Duration,
     /// The state of the witnesses when it arrived.
     before: Witnesses,
     /// When their deliveries from before that had returned, and the number of their successes by then.
@@ -75,23 +73,27 @@ impl Newcomer {
         (self.is_backlog || now < self.ends_at()).then_some(self.size)
     }
 
-    fn count_waiting(&mut self, waiting: usize, slots: u32, now: Duration) {
-        if waiting > self.waiting {
-            self.waiting = waiting;
-            self.last_arrival = now;
+    /// Returns whether it would be late by itself. `job_length` is the maximum before its first success.
+    fn is_late_alone(&self, waiting: usize, slots: u32, job_length: Duration) -> bool {
+        let last_task = u32::try_from(waiting).unwrap_or(u32::MAX);
+        let rounds = last_task.saturating_add(self.size - 1) / slots.max(1);
+        if bugs::on(Bug::QuickBatchTakenForBacklog) {
+            return rounds > 0;
         }
-        self.is_backlog = self.waiting + self.size as usize > slots as usize;
+        job_length.saturating_mul(rounds) > LATENESS_MAX
     }
 
-    /// Keeps holding a stream of tasks for as long as its first deliveries seem to have taken most of the workers.
-    fn extend_patience(&mut self, witnesses: &Witnesses, now: Duration) {
-        let is_stream =
-            self.waiting >= STREAM_WAITING_MIN && now <= self.last_arrival + STREAM_GAP_MAX;
+    /// Keeps holding it for as long as its first deliveries seem to have taken most of the workers.
+    fn heed_witnesses(&mut self, witnesses: &Witnesses, verdict: Verdict, now: Duration) {
+        // Slow jobs end in waves, and the time between those looks like a stall.
+        if self.before.round_trip > PATIENCE || bugs::on(Bug::StreamOfTasksFloodsQueue) {
+            return;
+        }
 
         let (count, expected) = self.successes_of(witnesses, now);
-        let have_stalled = expected >= STALL_EXPECTED_MIN && count < STALL_SHARE * expected;
-        if is_stream && have_stalled && !bugs::on(Bug::StreamOfTasksFloodsQueue) {
-            self.patience_until = self.patience_until.max(now + STREAM_EXTENSION);
+        if expected >= STALL_EXPECTED_MIN && count < STALL_SHARE * expected {
+            self.patience_until = self.patience_until.max(now + STALL_EXTENSION);
+            self.has_stalled_witnesses |= verdict == Verdict::SharedWorkers;
         }
     }
 
@@ -135,6 +137,10 @@ impl Newcomer {
 impl WaitLimit {
     /// Holds a path that is new at the deliveries that it has in flight, because other backlogs have found a queue.
     pub fn arrive_beside(&mut self, witnesses: &Witnesses, in_flight: u32, now: Duration) {
+        if in_flight as usize <= WATCHED_FROM {
+            return;
+        }
+
         let is_new = std::mem::take(&mut self.is_new) && self.limit.is_none();
         if !is_new || bugs::on(Bug::NewcomerFloodsQueue) {
             return;
@@ -144,9 +150,8 @@ impl WaitLimit {
             size: in_flight,
             since: now,
             is_backlog: false,
+            has_stalled_witnesses: false,
             patience_until: now + PATIENCE,
-            waiting: 0,
-            last_arrival: now,
             before: *witnesses,
             counted_from: now,
             successes_before: witnesses.successes,
@@ -167,13 +172,17 @@ impl WaitLimit {
             return;
         }
 
-        newcomer.count_waiting(waiting, slots, now);
-        newcomer.extend_patience(witnesses, now);
+        if waiting >= WAITING_MIN {
+            newcomer.heed_witnesses(witnesses, verdict, now);
+        }
+        newcomer.is_backlog = newcomer.has_stalled_witnesses
+            || newcomer.is_late_alone(waiting, slots, self.lowest_latency);
 
         // The ordinary limit needs to know how long the jobs take, or it would believe them to be stuck.
         let round_trip = self.sampler.latency_at_recent_pace();
         let has_result = !round_trip.is_zero();
-        let is_sharing = verdict == Verdict::SharedWorkers && has_result;
+        let is_sharing =
+            has_result && (verdict == Verdict::SharedWorkers || newcomer.has_stalled_witnesses);
         if !newcomer.is_backlog || (!is_sharing && now < newcomer.ends_at()) {
             return;
         }

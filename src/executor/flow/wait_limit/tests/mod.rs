@@ -113,20 +113,6 @@ fn burst_is_held_if_it_has_16_deliveries_that_take_up_to_a_quarter_of_their_time
 }
 
 #[test]
-fn slower_burst_is_held_if_its_last_delivery_would_time_out_at_the_pace_of_the_first() {
-    let is_held = |interval: u64| {
-        let mut limit = unlimited();
-        for took in [0, 1, 2].map(|index| 4_500 + index * interval) {
-            limit.on_success(ending(took, SLOTS, took), TIMEOUT, None);
-        }
-        limit.size(millis(4_700)).is_some()
-    };
-
-    assert!(is_held(100));
-    assert!(!is_held(99));
-}
-
-#[test]
 fn keys_do_not_pass_the_limit_for_a_burst_at_will() {
     let mut limit = unlimited();
     limits_of_burst(&mut limit, 3);

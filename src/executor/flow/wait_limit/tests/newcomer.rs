@@ -99,24 +99,57 @@ fn newcomer_that_fits_into_the_slots_is_held_for_800_milliseconds() {
 }
 
 #[test]
-fn stream_of_five_tasks_is_held_200_milliseconds_longer_if_the_backlogs_stall() {
-    let size = |interval, successes, waiting, arrived_at, elapsed| {
-        let mut origin = Origin::new(interval, 1);
-        origin.waiting = waiting;
-        origin.review_after(arrived_at, 0);
+fn newcomer_with_five_waiting_tasks_is_held_200_milliseconds_longer_if_quick_backlogs_stall() {
+    let size = |interval, waiting, successes, elapsed| {
+        let mut origin = Origin::new(interval, waiting);
         origin.review_after(750, successes);
         origin.review_after(elapsed, 0)
     };
 
-    assert_eq!(size(299, 0, 5, 350, 949), Some(5));
-    assert_eq!(size(299, 0, 5, 350, 950), None);
+    assert_eq!(size(79, 5, 2, 949), Some(5));
+    assert_eq!(size(79, 5, 2, 950), None);
 
-    assert_eq!(size(301, 0, 5, 350, 800), None);
-    assert_eq!(size(299, 0, 4, 350, 800), None);
-    assert_eq!(size(299, 0, 5, 349, 800), None);
+    assert_eq!(size(79, 5, 3, 800), None);
+    assert_eq!(size(79, 4, 2, 800), None);
+    assert_eq!(size(81, 5, 2, 800), None);
+}
 
-    assert_eq!(size(149, 2, 5, 350, 800), Some(5));
-    assert_eq!(size(151, 2, 5, 350, 800), None);
+#[test]
+fn newcomer_that_has_clearly_stalled_quick_backlogs_is_limited_however_few_tasks_it_has() {
+    let mut origin = Origin::new(50, 5);
+    origin.review_after(750, 0);
+    assert_eq!(origin.review_after(1_400, 0), Some(5));
+
+    origin.succeed(1_500);
+    origin.review_after(1_500, 1);
+    assert!(origin.newcomer.limit.is_some());
+}
+
+#[test]
+fn newcomer_is_no_backlog_if_its_last_task_would_start_within_a_second() {
+    let size = |job_length| {
+        let mut origin = Origin::new(100, 130);
+        origin.succeed(job_length);
+        origin.review_after(550, 0);
+        origin.review_after(800, 0)
+    };
+
+    assert_eq!(size(500), None);
+    assert_eq!(size(501), Some(5));
+}
+
+#[test]
+fn watched_path_is_new_again_after_two_idle_seconds() {
+    let is_new = |others, idle_for: u64| {
+        let mut limit = unlimited();
+        limit.on_success(ending(100, 5, 100), TIMEOUT, None);
+        limit.on_start(others, millis(100 + idle_for));
+        limit.is_new()
+    };
+
+    assert!(is_new(0, 2_000));
+    assert!(!is_new(0, 1_999));
+    assert!(!is_new(1, 2_000));
 }
 
 #[test]
