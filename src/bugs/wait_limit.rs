@@ -97,14 +97,14 @@ macro_rules! with_wait_limit_bugs {
         QuickNewcomerIsHeld = "quick-newcomer-is-held",
         /// Seeded bug: a batch that exceeds the slots is held as a backlog although its jobs are quick enough to be on time.
         QuickBatchTakenForBacklog = "quick-batch-taken-for-backlog",
+        /// Seeded bug: a path is limited for the timeouts of a key that never succeeds.
+        HangingKeyShowsQueue = "hanging-key-shows-queue",
         /// Seeded bug: a node keeps to another's limit although its own requests do not wait.
         FollowerHeldToWeakestReceiver = "follower-held-to-weakest-receiver",
         /// Seeded bug: slow jobs are cut for results that met a queue long ago.
         PastQueueCutsSlowJobs = "past-queue-cuts-slow-jobs",
         /// Seeded bug: a cut counts as useless although it has ended the timeouts.
         CutThatEndsTimeoutsIsUndone = "cut-that-ends-timeouts-is-undone",
-        /// Seeded bug: undoing a cut releases the whole backlog that the cut has built up.
-        UndoneCutReleasesFlood = "undone-cut-releases-flood",
     } };
 }
 

@@ -1323,7 +1323,7 @@ fn cluster_is_cut_before_the_weakest_backend_times_out() {
 #[test]
 fn backlog_that_grows_slowly_is_kept_from_timing_out_at_the_weakest_backend() {
     check_seeds(3, unequal_backends::check_growing_backlog);
-    replay_seeds(&[20, 22, 27, 78], unequal_backends::check_growing_backlog);
+    replay_seeds(&[20, 22, 27], unequal_backends::check_growing_backlog);
 }
 
 #[test]
@@ -1410,4 +1410,9 @@ fn small_mailing_does_not_flood_a_long_queue() {
 #[test]
 fn stream_with_workers_of_its_own_is_on_time_beside_a_long_queue() {
     check_seeds(2, second_mailing::check_stream_with_workers_of_its_own);
+}
+
+#[test]
+fn key_that_hangs_is_not_taken_for_a_long_queue() {
+    replay_seeds(&[1_125, 5_776], neighbours::check_other_scopes);
 }

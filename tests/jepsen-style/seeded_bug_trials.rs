@@ -317,6 +317,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::NodesCutAlone
         | Bug::QueueCreepsUpToTimeout
         | Bug::NewcomerFloodsQueue
+        | Bug::HangingKeyShowsQueue
         | Bug::QuickBatchTakenForBacklog
         | Bug::StreamOfTasksFloodsQueue
         | Bug::NewcomerIsNeverReleased
@@ -325,7 +326,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FollowerHeldToWeakestReceiver
         | Bug::PastQueueCutsSlowJobs
         | Bug::CutThatEndsTimeoutsIsUndone
-        | Bug::UndoneCutReleasesFlood
         | Bug::PassesHideEffectOfCut
         | Bug::TimeoutsHideSmallCut
         | Bug::ProbesLengthenQueue

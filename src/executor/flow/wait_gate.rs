@@ -83,10 +83,12 @@ impl Gates {
 
         let admission = if path.in_flight < size as usize {
             Admission::Now
-        } else if is_idle_key {
-            Admission::from_time(limit.next_pass(), now)
+        } else if is_idle_key && now >= limit.next_pass() {
+            Admission::Now
         } else if limit.is_newcomer() {
             Admission::At(next_multiple(now, REVIEW_INTERVAL_MS))
+        } else if is_idle_key {
+            Admission::At(limit.next_pass())
         } else {
             Admission::At(next_multiple(limit.next_rise(now), TIMER_STEP_MS))
         };
@@ -209,6 +211,16 @@ impl Flows {
         feedback: &TargetFeedback,
         now: Duration,
     ) {
+        // The timeouts of one key say nothing about the queue that the other keys of its path would find.
+        let mut signal = feedback.signal();
+        if signal == Signal::TimedOut
+            && key.key.is_some()
+            && self.gates.keeps_failing(key)
+            && !bugs::on(Bug::HangingKeyShowsQueue)
+        {
+            signal = Signal::Inconclusive;
+        }
+
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
             return;
@@ -220,7 +232,7 @@ impl Flows {
                 || (is_short_of_connections(origin, now) && !limit.holds_burst(now))
         });
 
-        let (signal, took) = (feedback.signal(), feedback.took);
+        let took = feedback.took;
         if signal == Signal::Success || signal == Signal::TimedOut {
             let queued = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
             let mut waiting = queued.max(path.controller.throttle.backlogs() as usize);

@@ -51,7 +51,7 @@ impl WaitLimit {
 
         if self.pause.allows_cut(latency, success.now) && !bugs::on(Bug::FirstCutAwaitsSample) {
             let wait = wait.saturating_sub(EARLY_CUT_MARGIN);
-            self.cut(success.in_flight, latency, wait, success);
+            self.cut(success.in_flight, latency, wait, success.now);
         }
     }
 
@@ -159,7 +159,7 @@ impl WaitLimit {
         if !is_for_guests && self.limit.is_some() && sample.timeouts == 0 {
             believed_wait = wait.min(WAIT_TARGET + sample.mean.mul_f64(FURTHER_CUT_MAX));
         }
-        if !self.cut(size, sample.mean, believed_wait, ending) {
+        if !self.cut(size, sample.mean, believed_wait, now) {
             return false;
         }
 
@@ -197,7 +197,7 @@ impl WaitLimit {
 
     /// Cuts `size` deliveries with a mean `latency` so that their `wait` falls to the target, and returns whether
     /// that was worthwhile. At the same throughput, their number is proportional to the latency (Little's law).
-    fn cut(&mut self, size: u32, latency: Duration, wait: Duration, ending: Ending) -> bool {
+    fn cut(&mut self, size: u32, latency: Duration, wait: Duration, now: Duration) -> bool {
         let excess = wait.saturating_sub(WAIT_TARGET);
         if excess.is_zero() || excess < latency.mul_f64(CUT_MIN) {
             return false;
@@ -216,15 +216,11 @@ impl WaitLimit {
 
         // The queue of a burst is still filling, which would hide the effect of the first cut.
         let needs_trial = self.limit.is_some() || self.queue != Queue::Proven;
-        let limit = self.limit.get_or_insert_with(|| {
-            let mut limit = Limit::new(size, latency, ending.now);
-            limit.was_on_time = !ending.is_late;
-            limit
-        });
+        let limit = self.limit.get_or_insert(Limit::new(size, latency, now));
         if needs_trial || bugs::on(Bug::FillingQueueEndsWaitLimit) {
             limit.start_trial(size, latency, new_size <= QUICK_SIZE_MIN);
         }
-        limit.cut_to(new_size, ending.now);
+        limit.cut_to(new_size, now);
 
         self.round_trip = latency;
         self.on_cut();

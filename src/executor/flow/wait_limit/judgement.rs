@@ -84,11 +84,6 @@ impl WaitLimit {
         limit.size = size_before;
         self.pause
             .start_long(latency, sample.timeouts > 0, ending.now);
-
-        // A path that was on time has built up a backlog under the cut, and would send far more than before it.
-        if std::mem::take(&mut limit.was_on_time) && !bugs::on(Bug::UndoneCutReleasesFlood) {
-            return false;
-        }
         if !is_proven || bugs::on(Bug::SmallCutEndsWaitLimit) {
             self.limit = None;
         }

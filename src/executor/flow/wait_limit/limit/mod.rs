@@ -23,8 +23,6 @@ pub(super) struct Limit {
     pub own_latency: Option<Duration>,
     /// Whether it has taken over from the limit for a burst.
     pub is_for_burst: bool,
-    /// Whether the path kept up with its tasks before the first cut.
-    pub was_on_time: bool,
     pub last_cut: Duration,
     /// It is kept until samples have been compared with it.
     before_first_cut: Option<BeforeCut>,
@@ -60,7 +58,6 @@ impl Limit {
             initial_size: size,
             own_latency: None,
             is_for_burst: false,
-            was_on_time: false,
             last_cut: now,
             before_first_cut: Some(BeforeCut::new(size, pace)),
             trial: None,

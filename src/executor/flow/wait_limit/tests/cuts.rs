@@ -112,20 +112,6 @@ fn that_is_checked_for_three_samples_unless_the_latency_has_fallen_by_two_fifths
 }
 
 #[test]
-fn useless_cut_of_a_path_that_was_on_time_only_restores_its_concurrency() {
-    let size_after = |was_on_time| {
-        let mut path = Path::suspected();
-        assert_eq!(path.round(2_000, &[1_250]), Some(28));
-
-        path.limit.limit.as_mut().unwrap().was_on_time = was_on_time;
-        path.round(2_000, &[])
-    };
-
-    assert_eq!(size_after(true), Some(SLOTS));
-    assert_eq!(size_after(false), None);
-}
-
-#[test]
 fn first_cut_follows_the_pace_and_aims_for_a_wait_of_750_milliseconds() {
     let mut limit = Path::new(Queue::Proven).limit;
     limit.timeout = TIMEOUT;
