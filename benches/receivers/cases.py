@@ -211,6 +211,7 @@ SHARING = [
 QUICK_MAILS = Stream("/mails", 10_000, Goal.CAPACITY, latency_ms=200, spread=0.1, count=8_000, delay=5)
 VARIED_MAILS = replace(QUICK_MAILS, is_exponential=True)
 SLOW_MAILS = replace(QUICK_MAILS, latency_ms=2_000, spread=0.5, count=600)
+FIRST_MAILS = replace(QUICK_MAILS, goal=Goal.SERVED)
 LETTERS = replace(SLOW_MAILS, path="/letters", goal=Goal.SERVED, spread=0.2, delay=35)
 QUEUED_ORDERS = Stream("/orders", 1.7, Goal.ANSWERED, app="checkout", latency_ms=10)
 
@@ -225,7 +226,7 @@ QUEUEING = [
     Case("queue-cold", [replace(QUICK_MAILS, delay=0), QUEUED_ORDERS], Behaviour(workers=4)),
     Case("queue-slow-jobs", [SLOW_MAILS, QUEUED_ORDERS], Behaviour(workers=8)),
     Case("queue-overloaded", [replace(QUICK_MAILS, latency_ms=500, count=2_000), QUEUED_ORDERS], Behaviour(workers=4)),
-    Case("queue-second-mailing", [replace(QUICK_MAILS, goal=Goal.SERVED), LETTERS, QUEUED_ORDERS], Behaviour(workers=6)),
+    Case("queue-second-mailing", [FIRST_MAILS, LETTERS, QUEUED_ORDERS], Behaviour(workers=6)),
     balanced("queue-round-robin", QUICK_MAILS, Balancer((4, 2))),
     balanced("queue-round-robin-varied", VARIED_MAILS, Balancer((8, 2))),
     balanced("queue-round-robin-growing", replace(QUICK_MAILS, rate=33), Balancer((4, 2))),

@@ -81,9 +81,8 @@ impl Gates {
             && narrowest.is_none_or(|scope| scope.in_flight == 0)
             && !bugs::on(Bug::StuckRequestsFillWaitLimit);
 
-        let admission = if path.in_flight < size as usize {
-            Admission::Now
-        } else if is_idle_key && now >= limit.next_pass() {
+        let may_pass = is_idle_key && now >= limit.next_pass();
+        let admission = if path.in_flight < size as usize || may_pass {
             Admission::Now
         } else if limit.is_newcomer() {
             Admission::At(next_multiple(now, REVIEW_INTERVAL_MS))
