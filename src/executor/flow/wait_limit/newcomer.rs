@@ -13,7 +13,7 @@ use crate::bugs::{self, Bug};
 
 /// A path is new if it has had no success for this long.
 pub(super) const NEW_AFTER: Duration = Duration::from_secs(2);
-/// A newcomer that could have started all its tasks at once is held for at most this long, so that it stays on time.
+/// A newcomer that would be on time alone is released after this long, unless the witnesses have stalled.
 const PATIENCE: Duration = Duration::from_millis(800);
 /// Any other gets an ordinary limit after this long, or is released if its jobs are still running.
 const LENGTH_MAX: Duration = Duration::from_secs(15);
@@ -49,8 +49,9 @@ pub(super) struct Newcomer {
     since: Duration,
     /// Whether it would be late without the limit too, or has clearly taken the witnesses' workers.
     is_backlog: bool,
+    /// Whether it has clearly taken those workers. Later successes of the witnesses do not reset this.
     has_stalled_witnesses: bool,
-    /// Otherwise it is held until then.
+    /// When it is released if it is no backlog.
     patience_until: Duration,
     /// The state of the witnesses when it arrived.
     before: Witnesses,
@@ -73,7 +74,8 @@ impl Newcomer {
         (self.is_backlog || now < self.ends_at()).then_some(self.size)
     }
 
-    /// Returns whether it would be late by itself. `job_length` is the maximum before its first success.
+    /// Returns whether it would be late by itself. Before its first success, `job_length` is `Duration::MAX`, so
+    /// any task that does not fit into the slots counts as late.
     fn is_late_alone(&self, waiting: usize, slots: u32, job_length: Duration) -> bool {
         let last_task = u32::try_from(waiting).unwrap_or(u32::MAX);
         let rounds = last_task.saturating_add(self.size - 1) / slots.max(1);
@@ -197,6 +199,7 @@ impl WaitLimit {
         self.newcomer = None;
     }
 
+    /// Ends the hold without a verdict, for when no other backlog is left to give one.
     pub fn release_newcomer(&mut self) {
         self.newcomer = None;
     }
