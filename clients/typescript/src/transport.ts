@@ -109,11 +109,12 @@ export class Transport {
       // Fail over immediately, unless the cluster is overloaded.
       const next = Math.min(...this.#nodes.map((node) => node.until));
       const wait = result instanceof TooFast ? delay : Math.max(0, next - now);
-      if (now + wait >= deadline) {
+      if (now + wait < deadline) await pause(wait, request.signal);
+      // The pause may end late, and a try without any time would hide this error.
+      if (Math.max(now + wait, performance.now()) >= deadline) {
         // Even if the last try had no effect, an earlier one may have.
         throw unknown ? new Unknown(result.message, result.problem, { cause: result }) : result;
       }
-      await pause(wait, request.signal);
     }
   }
 

@@ -31,6 +31,25 @@ test("a foreign response has the error class of its status, and a short message"
   }
 });
 
+test("a pause that outlasts the deadline keeps the last error", async (t) => {
+  let requests = 0;
+  const servers = await serve(t, (_, response) => {
+    requests++;
+    response.writeHead(429, { "retry-after": "2" }).end();
+  });
+
+  // The clock jumps by a minute during the pause, as it does for a process that gets no CPU.
+  const now = performance.now.bind(performance);
+  let firstReading;
+  t.mock.method(performance, "now", () => {
+    firstReading ??= now();
+    return now() + (now() - firstReading > 1_900 ? 60_000 : 0);
+  });
+
+  await assert.rejects(new Client({ servers }).submit(TASK), { name: "TooFast" });
+  assert.equal(requests, 1);
+});
+
 test("foreign JSON is no answer to any call", async (t) => {
   const servers = await serve(t, (_, response) =>
     response.writeHead(200, { ...JSON_TYPE, "retry-after": "600" }).end('{"status":"ok"}'),

@@ -89,6 +89,11 @@ impl Client {
             if !pause.is_zero() {
                 sleep(pause).await;
             }
+
+            // The pause may end late, and a try without any time would hide this error.
+            if Instant::now() >= deadline {
+                return Err(unknown.unwrap_or(error));
+            }
         }
     }
 

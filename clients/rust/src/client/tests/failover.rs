@@ -50,6 +50,23 @@ async fn foreign_responses_are_classified_by_status() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn pause_that_outlasts_the_deadline_keeps_the_last_error() {
+    let gateway = Scripted::new(|_| (NOW, html(429)));
+    let client = gateway.client(&["node"]).with_timeout(TRY_TIMEOUT);
+
+    // The clock jumps during the first pause, as it does for a process that gets no CPU.
+    let stall = async {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        tokio::time::advance(TRY_TIMEOUT).await;
+    };
+    let (result, ()) = tokio::join!(client.submit(submission(1)), stall);
+
+    let error = result.unwrap_err();
+    assert_eq!((error.kind(), error.status()), (TooFast, Some(429)));
+    assert_eq!(gateway.sent(SUBMIT_PATH).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn call_moves_on_from_a_silent_node_and_stays_with_the_next() {
     let cluster = Scripted::new(|sent| {
         let delay = if sent.node == "silent" { NEVER } else { NOW };
