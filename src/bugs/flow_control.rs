@@ -347,6 +347,10 @@ macro_rules! with_flow_control_bugs {
         BacklogSplitsClass = "backlog-splits-class",
         /// Seeded bug: a URL that is set apart for its failures counts as a new path.
         FailingUrlStartsAfresh = "failing-url-starts-afresh",
+        /// Seeded bug: a URL that has never succeeded stays in its class until another one does.
+        HopelessUrlStaysInClass = "hopeless-url-stays-in-class",
+        /// Seeded bug: a path class stays held for the failures of URLs that have left it.
+        ClassKeepsFailuresOfUrlsApart = "class-keeps-failures-of-urls-apart",
         /// Seeded bug: URLs that try to bypass their failing class count as so many overloaded paths.
         BypassingUrlsBlameOrigin = "bypassing-urls-blame-origin",
         /// Seeded bug: a URL returns to its path class while its failed tasks wait for their retries.

@@ -105,6 +105,14 @@ macro_rules! with_wait_limit_bugs {
         PastQueueCutsSlowJobs = "past-queue-cuts-slow-jobs",
         /// Seeded bug: a cut counts as useless although it has ended the timeouts.
         CutThatEndsTimeoutsIsUndone = "cut-that-ends-timeouts-is-undone",
+        /// Seeded bug: a key that is on time waits for a limit that other keys of its path have caused.
+        PunctualKeyIsLimited = "punctual-key-is-limited",
+        /// Seeded bug: a cut is compared with the latency from before the queue had finished growing.
+        GrowingQueueHidesCut = "growing-queue-hides-cut",
+        /// Seeded bug: keys that are on time pass the limit although most of them have slowed down.
+        CommonQueueSparesKeys = "common-queue-spares-keys",
+        /// Seeded bug: tasks that each have a key of their own all pass the limit while they are on time.
+        EveryNewKeyIsExempt = "every-new-key-is-exempt",
     } };
 }
 

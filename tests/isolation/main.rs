@@ -17,6 +17,7 @@ mod floods;
 mod full_queue;
 mod handover;
 mod host;
+mod keyed_overload;
 mod listen_queue;
 mod long_jobs;
 mod long_queue;
@@ -82,6 +83,16 @@ fn neighbours_do_not_delay_healthy_tasks() {
     check_seeds(60, neighbours::check_other_scopes);
 }
 
+/// In these seeds, keys with quick and with slow jobs make their path seem to have a queue.
+#[test]
+fn key_that_is_on_time_is_not_limited_for_the_latency_of_others() {
+    replay_seeds(
+        &[1441, 2020, 2367, 5263, 5887],
+        neighbours::check_other_scopes,
+    );
+    replay_seeds(&[103, 132, 490], neighbours::check_failing_majority);
+}
+
 #[test]
 fn healthy_path_is_not_blamed_with_a_failing_majority() {
     check_seeds(5, neighbours::check_failing_majority);
@@ -100,6 +111,15 @@ fn failing_tasks_do_not_stop_their_path() {
 #[test]
 fn tenants_of_one_path_class_do_not_delay_each_other() {
     check_seeds(20, neighbours::check_other_tenants);
+}
+
+/// In these seeds, a few tenants fail for long before a healthy one of their class sends anything.
+#[test]
+fn path_class_forgets_the_failures_of_tenants_that_have_left_it() {
+    replay_seeds(
+        &[142, 1013, 1225, 1317, 1401, 1537, 1697, 1909, 1957, 1982],
+        neighbours::check_other_tenants,
+    );
 }
 
 #[test]
@@ -1254,6 +1274,21 @@ fn mailing_with_many_keys_keeps_the_receivers_queue_short() {
 #[test]
 fn key_that_hangs_does_not_fill_the_limit_for_a_long_queue() {
     check_seeds(2, long_queue::check_key_that_hangs);
+}
+
+#[test]
+fn keys_that_are_on_time_are_limited_if_they_overload_their_receiver() {
+    check_seeds(4, keyed_overload::check_steady_overload);
+}
+
+#[test]
+fn stream_of_new_keys_does_not_escape_the_limit() {
+    check_seeds(3, keyed_overload::check_mailing_sorted_by_key);
+}
+
+#[test]
+fn mailing_that_speeds_up_gradually_does_not_time_out() {
+    check_seeds(3, unequal_backends::check_gradual_growth);
 }
 
 #[test]

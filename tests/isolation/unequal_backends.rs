@@ -122,6 +122,34 @@ pub fn check_growing_backlog(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// The tasks fall due ever faster, from 5 to 35 a second, while the weakest backend limits the receiver to 15.
+pub fn check_gradual_growth(case: &mut Case) -> Verdict {
+    let [mailing, orders] = streams(case, &[2, 4, 4]);
+    let mailing = Stream {
+        period: 5 * SECOND..100 * SECOND,
+        interval: 200,
+        batch: 1,
+        latency: case.pick(&[Latency::Fixed(400), Latency::Uniform(800)]),
+        ..mailing
+    };
+
+    let step = case.pick(&[5, 10]) * SECOND;
+    let further = (1..7).map(|number| Stream {
+        period: mailing.period.start + number * (step + 29)..mailing.period.end,
+        capacity: Some(Capacity::PoolOf(0)),
+        ..mailing.clone()
+    });
+    let mut streams = vec![mailing.clone(), orders];
+    streams.extend(further);
+
+    let nodes = case.pick(&[1, 3]);
+    let timeouts = count_timeouts(&run(case, streams, nodes), 0);
+
+    // The weak backend's first timeouts come before any cut can take effect.
+    require!(timeouts <= 100, "{timeouts} requests timed out");
+    Ok(())
+}
+
 /// The receiver has no queue, so a lower concurrency would only make the mailing take longer.
 pub fn check_varied_jobs(case: &mut Case) -> Verdict {
     let [mailing, orders] = mailing_and_orders(56, 2 * SECOND);

@@ -180,6 +180,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::UrlRejoinsBeforeItsRetries
         | Bug::BacklogSplitsClass
         | Bug::FailingUrlStartsAfresh
+        | Bug::HopelessUrlStaysInClass
+        | Bug::ClassKeepsFailuresOfUrlsApart
         | Bug::BypassingUrlsBlameOrigin
         | Bug::BusyTenantTakenForDown
         | Bug::FewFailingUrlsHoldNewOnes
@@ -318,6 +320,10 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::QueueCreepsUpToTimeout
         | Bug::NewcomerFloodsQueue
         | Bug::HangingKeyShowsQueue
+        | Bug::PunctualKeyIsLimited
+        | Bug::GrowingQueueHidesCut
+        | Bug::CommonQueueSparesKeys
+        | Bug::EveryNewKeyIsExempt
         | Bug::QuickBatchTakenForBacklog
         | Bug::StreamOfTasksFloodsQueue
         | Bug::NewcomerIsNeverReleased

@@ -8,6 +8,7 @@ use super::handover::Grant;
 use super::key::{GateKind, ScopeId};
 use super::ordered_keys::suggests_backlog;
 use super::slots::HEADROOM_DIVISOR;
+use super::target_feedback::Signal;
 use super::trials::Occupancy;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::model::{Seq, Time};
@@ -150,7 +151,7 @@ impl Flows {
         }
 
         let lateness = now.0.since(permit.due).std().saturating_sub(feedback.took);
-        self.watch_waits(key, lateness, &feedback, now.1);
+        self.watch_waits(key, permit.url, lateness, &feedback, now.1);
 
         let waiting = if key.is_ordered() && suggests_backlog(lateness) {
             BACKLOG_MIN
@@ -173,6 +174,11 @@ impl Flows {
             &self.limits,
             now,
         );
+
+        if signal != Signal::Success && self.has_left_class(key, permit.url, now.1) {
+            self.clear_class(key, now.1);
+        }
+        self.release_if_exempt(key, now.1);
         self.wake_gates_of(key, now.1);
     }
 
@@ -224,7 +230,7 @@ impl Flows {
         self.in_flight += 1;
         self.bytes += reference.bytes;
         let grant = self.take_grant(key, reference, now);
-        let pass = self.gates.enter(key, &self.limits, now);
+        let pass = self.gates.enter(key, reference.at, &self.limits, now);
         let occupancy = self.enter_pool(key, now);
 
         let mut large_bytes = 0;

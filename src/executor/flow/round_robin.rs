@@ -158,7 +158,7 @@ impl Flows {
         let has_line = |gate| !may_overtake(gate) && self.waiters.contains_key(&line_at(gate));
         let gate = self
             .gates
-            .check(key, limits, has_line, giver, now)
+            .check(key, next.at, limits, has_line, giver, now)
             .or_else(|| {
                 [self.bytes_gate(key, next), handover]
                     .into_iter()
@@ -321,6 +321,19 @@ impl Flows {
             }
             app.ring.push_back(hash);
         }
+    }
+
+    /// Gives a flow another turn if it is waiting, wherever it is in its line.
+    pub(super) fn leave_line(&mut self, hash: FlowHash) {
+        let Some(FlowState::Waiting(gate)) = self.flows.get(&hash).map(|flow| flow.state) else {
+            return;
+        };
+
+        if let Some(line) = self.waiters.get_mut(&gate) {
+            line.retain(|other| *other != hash);
+            line.push_front(hash);
+        }
+        self.wake(gate);
     }
 
     /// Gives the next flow in line at `gate` another turn.

@@ -207,6 +207,11 @@ impl SlotUsage {
         }
     }
 
+    pub fn forget_hangs(&mut self) {
+        self.first_attempts_hung = 0;
+        self.retries_hang = false;
+    }
+
     pub fn record(&mut self, kind: AttemptKind, seen: &Observation, was_overtaken: bool) {
         let Observation { signal, took, .. } = *seen;
         if signal == Signal::Unsent {

@@ -12,9 +12,10 @@ use super::key::{GateId, GateKind, ScopeId};
 use super::place_gates::is_beside_backlog;
 use super::slots::Pool;
 use super::target_feedback::Signal;
-use super::wait_limit::{Decision, Ending, Guest, WAIT_MAX, WATCHED_FROM, WaitLimit};
-use super::{FlowKey, Flows, TargetFeedback};
+use super::wait_limit::{Decision, Ending, Guest, KeyRecord, WAIT_MAX, WATCHED_FROM, WaitLimit};
+use super::{FlowKey, FlowState, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
+use crate::model::Time;
 
 /// The gate's timers are rounded up to this, so that there is not one for each delivery.
 const TIMER_STEP_MS: u64 = 250;
@@ -68,21 +69,77 @@ impl Gates {
             .is_some_and(|limit| limit.is_newcomer())
     }
 
-    /// Returns the gate of that limit.
-    pub fn wait_gate(&self, key: &FlowKey, now: Duration) -> Option<Gate> {
+    /// Returns the record of a flow's key, if it has one, for a task that was due at the given time.
+    pub(super) fn key_record(&self, key: &FlowKey, due: Time, now: Duration) -> Option<KeyRecord> {
+        key.key.as_ref()?;
+
+        let (wall, steady) = self.last_result_at;
+        let wall = wall.plus(now.saturating_sub(steady).into());
+        let untried = KeyRecord {
+            lateness: wall.since(due).std(),
+            is_idle: true,
+            ..KeyRecord::default()
+        };
+        let Some(scope) = self.scopes.get(&key.scopes()[0]) else {
+            return Some(untried);
+        };
+
+        Some(KeyRecord {
+            is_idle: scope.in_flight == 0,
+            is_tried: scope.slots.has_history(),
+            is_latency_known: scope.key_latency.is_known,
+            has_slowed: scope.key_latency.has_risen,
+            last_timeout: scope.controller.last_timeout,
+            ..untried
+        })
+    }
+
+    fn is_exempt(&self, key: &FlowKey, due: Time, now: Duration) -> bool {
+        self.wait_limit(key, now).is_some() && self.wait_gate(key, due, now).is_none()
+    }
+
+    /// Records how long a success of a flow's key has taken.
+    fn watch_key(&mut self, key: &FlowKey, took: Duration, now: Duration) {
+        if key.scopes()[0] == key.path() {
+            return;
+        }
+
+        let ids = [&key.scopes()[0], &key.path()];
+        let [Some(scope), Some(path)] = self.scopes.get_disjoint_mut(ids) else {
+            return;
+        };
+        let first_success = scope.controller.first_success;
+        let is_among_first = first_success.is_none_or(|first| now < first + took);
+        let limit = path.wait_limit.as_deref();
+        scope.key_latency.record(took, is_among_first, limit);
+
+        let Some(limit) = &mut path.wait_limit else {
+            return;
+        };
+        if first_success.is_none() {
+            limit.on_first_success_of_key(took, now);
+        } else if !is_among_first {
+            limit.on_success_of_key(scope.key_latency.has_risen, now);
+        }
+    }
+
+    /// Returns the gate of that limit, unless a task that was due at the given time is exempt from it.
+    pub fn wait_gate(&self, key: &FlowKey, due: Time, now: Duration) -> Option<Gate> {
         let path = self.scopes.get(&key.path())?;
         let limit = path.wait_limit.as_ref()?;
-
         let size = limit.size(now)?;
 
+        let record = self.key_record(key, due, now);
+        if record.is_some_and(|record| limit.exempts(record, now)) {
+            return None;
+        }
+
         // Other keys may have filled the limit with deliveries that hang.
-        let narrowest = self.scopes.get(&key.scopes()[0]);
-        let is_idle_key = key.key.is_some()
-            && narrowest.is_none_or(|scope| scope.in_flight == 0)
+        let is_idle_key = record.is_some_and(|record| record.is_idle)
             && !bugs::on(Bug::StuckRequestsFillWaitLimit);
 
         let may_pass = is_idle_key && now >= limit.next_pass();
-        let admission = if path.in_flight < size as usize || may_pass {
+        let admission = if path.in_flight - path.exempt < size as usize || may_pass {
             Admission::Now
         } else if limit.is_newcomer() {
             Admission::At(next_multiple(now, REVIEW_INTERVAL_MS))
@@ -117,9 +174,8 @@ impl Gates {
 }
 
 impl Scope {
-    /// Records the start of a path's delivery before it counts as in flight. Returns whether the path has only just
-    /// begun to send.
-    pub(super) fn watch_start(&mut self, now: Duration) -> bool {
+    /// Records the start of a path's delivery before it counts as in flight. Returns whether it is exempt from the limit.
+    pub(super) fn watch_start(&mut self, key: Option<KeyRecord>, now: Duration) -> bool {
         self.wait_limit.take_if(|limit| limit.is_outdated(now));
         if self.wait_limit.is_none() && self.in_flight >= WATCHED_FROM {
             let last_success = self.controller.last_success;
@@ -131,8 +187,21 @@ impl Scope {
         let Some(limit) = &mut self.wait_limit else {
             return false;
         };
-        limit.on_start(self.in_flight, now);
-        limit.is_new()
+
+        let counted = self.in_flight - self.exempt;
+        let is_exempt = key.is_some_and(|key| limit.on_start_of_key(key, counted, now));
+        if is_exempt {
+            limit.count_start(self.in_flight, now);
+            self.exempt += 1;
+        } else {
+            limit.on_start(self.in_flight, self.exempt, now);
+        }
+        is_exempt
+    }
+
+    /// Returns whether a path has only just begun to send.
+    pub(super) fn may_be_newcomer(&self) -> bool {
+        self.wait_limit.as_ref().is_some_and(|limit| limit.is_new())
     }
 }
 
@@ -166,6 +235,20 @@ impl Flows {
                 is_main_line,
                 ..path.gate(GateKind::Wait)
             });
+        }
+    }
+
+    /// Lets a key's flow leave the line at the gate, if its latest result has made it exempt.
+    pub(super) fn release_if_exempt(&mut self, key: &FlowKey, now: Duration) {
+        let Some(flow) = key.key.as_ref().and_then(|_| self.flows.get(&key.hash)) else {
+            return;
+        };
+
+        if let (FlowState::Waiting(gate), Some(next)) = (flow.state, flow.queue.front())
+            && gate.kind == GateKind::Wait
+            && self.gates.is_exempt(key, next.at, now)
+        {
+            self.leave_line(key.hash);
         }
     }
 
@@ -206,18 +289,22 @@ impl Flows {
     pub(super) fn watch_waits(
         &mut self,
         key: &FlowKey,
+        url: Option<ScopeId>,
         lateness: Duration,
         feedback: &TargetFeedback,
         now: Duration,
     ) {
-        // The timeouts of one key say nothing about the queue that the other keys of its path would find.
+        // The timeouts of one key or URL say nothing about the queue that the others of its path would find.
         let mut signal = feedback.signal();
         if signal == Signal::TimedOut
-            && key.key.is_some()
-            && self.gates.keeps_failing(key)
+            && ((key.key.is_some() && self.gates.keeps_failing(key))
+                || self.has_left_class(key, url, now))
             && !bugs::on(Bug::HangingKeyShowsQueue)
         {
             signal = Signal::Inconclusive;
+        }
+        if signal == Signal::Success {
+            self.gates.watch_key(key, feedback.took, now);
         }
 
         let ids = [&key.path(), &key.origin()];

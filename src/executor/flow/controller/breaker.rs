@@ -181,15 +181,21 @@ impl Breaker {
             .is_some_and(|streak| streak.rate_limited > streak.failures / 2)
     }
 
-    /// Begins a streak with a failure that another scope has seen, unless there is one.
-    pub fn inherit_failure(&mut self, now: Duration) {
+    /// Begins a streak with this many failures that another scope has seen, unless there is one.
+    pub fn inherit_failures(&mut self, failures: u32, now: Duration) {
         self.streak.get_or_insert_with(|| {
             Box::new(Streak {
                 since: now,
-                failures: 1,
+                failures,
+                new_members: failures - 1,
                 ..Streak::default()
             })
         });
+    }
+
+    pub(super) fn close(&mut self) {
+        self.streak = None;
+        self.successes_needed = 0;
     }
 
     pub fn failures_in_a_row(&self) -> u32 {

@@ -91,6 +91,8 @@ pub(super) struct Standing {
     overloaded_at: Option<Duration>,
     /// When the narrowest scope last met overload at all.
     last_overload: Option<Duration>,
+    /// When it last had a timeout.
+    last_timeout: Option<Duration>,
     /// Whether the member has failed since its last success, so that another failure is no news.
     has_failed: bool,
     /// The same for the narrowest scope.
@@ -112,6 +114,7 @@ impl Standing {
             is_failing: is_retry,
             overloaded_at: is_retry.then_some(Duration::MAX),
             last_overload: None,
+            last_timeout: None,
             has_failed: is_retry,
             has_narrowest_failed: false,
             own_limit: None,
@@ -151,6 +154,7 @@ impl Standing {
             if self.is_task {
                 wider.overloaded_at = controller.throttle.overloaded_at(self);
                 wider.last_overload = controller.throttle.last_overload();
+                wider.last_timeout = controller.last_timeout;
                 wider.own_limit = controller.throttle.own_limit(self.kind);
             }
             wider.has_failed = controller.breaker.failures_in_a_row() > 0;
@@ -277,7 +281,7 @@ pub(super) struct Controller {
     pub breaker: breaker::Breaker,
     pub throttle: throttle::Throttle,
     crowding: crowding::Crowding,
-    first_success: Option<Duration>,
+    pub first_success: Option<Duration>,
     pub last_success: Option<Success>,
     pub fastest_success: Option<Duration>,
     pub last_timeout: Option<Duration>,
@@ -367,6 +371,13 @@ impl Controller {
         } else if was_down {
             self.throttle.restore_rate(seen.now);
         }
+    }
+
+    /// Closes the breaker and ends the throttle, as if nothing had failed.
+    pub fn forget_failures(&mut self) {
+        self.breaker.close();
+        self.throttle.forget_overload();
+        self.last_timeout = None;
     }
 
     /// Returns whether a later delivery has succeeded in far less time. The scope is then neither

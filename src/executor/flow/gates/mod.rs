@@ -23,7 +23,7 @@ use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::trials::Trials;
 use super::turns::{TurnRecord, Turns};
-use super::wait_limit::{Guest, UsualLatency, WaitLimit, Witnesses};
+use super::wait_limit::{Guest, KeyLatency, UsualLatency, WaitLimit, Witnesses};
 use super::{FlowKey, FlowLimits};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
@@ -87,10 +87,14 @@ pub(super) struct Scope {
     pub witnesses: Witnesses,
     /// Only a path's is used.
     pub usual_latency: UsualLatency,
+    /// Only a key's is used.
+    pub key_latency: KeyLatency,
     /// Until when a path counts as being a round trip behind with its tasks.
     pub late_until: Duration,
     /// Only a path has one.
     pub wait_limit: Option<Box<WaitLimit>>,
+    /// How many of a path's deliveries in flight do not count against that limit.
+    pub exempt: usize,
     /// When the narrowest scope last started a delivery under the throttle or breaker of a wider one, or had
     /// its backlog rejected outside it.
     last_shared_turn: Duration,
@@ -115,6 +119,8 @@ pub(super) struct GatePass {
     tenure: Tenure,
     /// When the delivery started, if it counts against a limit on connections.
     started: Option<Duration>,
+    /// Whether it does not count against the wait limit of its path.
+    is_exempt: bool,
 }
 
 impl GatePass {
@@ -143,6 +149,8 @@ pub(super) struct Gates {
     pub has_peers: bool,
     /// Whether they run on this host.
     pub peers_share_host: bool,
+    /// When the latest request ended, on the wall clock and on the monotonic one.
+    pub last_result_at: (Time, Duration),
 }
 
 /// Returns the configured limits of a flow's key and endpoint: the scope, spacing and concurrency.
@@ -165,6 +173,7 @@ impl Gates {
     pub fn check(
         &mut self,
         key: &FlowKey,
+        due: Time,
         (limits, free_permits): (&FlowLimits, usize),
         has_line: impl Fn(GateId) -> bool,
         giver: Option<ScopeId>,
@@ -198,7 +207,7 @@ impl Gates {
                 visit(gate.id, gate.admission);
             }
         }
-        if let Some(gate) = self.wait_gate(key, now) {
+        if let Some(gate) = self.wait_gate(key, due, now) {
             visit(gate.id, gate.admission);
         }
         self.visit_slot_gates(key, limits, now, &mut visit);
@@ -378,7 +387,13 @@ impl Gates {
     }
 
     /// Records the start of a delivery that has passed [`Gates::check`].
-    pub fn enter(&mut self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> GatePass {
+    pub fn enter(
+        &mut self,
+        key: &FlowKey,
+        due: Time,
+        limits: &FlowLimits,
+        now: Duration,
+    ) -> GatePass {
         for (id, spacing, _) in configured(key) {
             let gate = self.limits.entry(id).or_default();
             gate.in_flight += 1;
@@ -393,10 +408,12 @@ impl Gates {
         let mut standing = Standing::of_task(key.kind);
         let mut is_new_member = false;
         let mut may_be_newcomer = false;
+        let key_record = self.key_record(key, due, now);
         for (depth, id) in key.scopes().iter().enumerate() {
             let scope = self.scope_mut(key, *id);
             if *id == key.path() {
-                may_be_newcomer = scope.watch_start(now);
+                pass.is_exempt = scope.watch_start(key_record, now);
+                may_be_newcomer = scope.may_be_newcomer();
             }
             scope.in_flight += 1;
             pass.tickets[depth] = scope.controller.on_start(standing, &limits.breaker, now);
@@ -436,12 +453,18 @@ impl Gates {
         })
     }
 
-    /// Tells the scope of a URL about its last failure within its class, which took this long. Otherwise it
-    /// would get the slots of a new path, and the wider scopes would count it as one more that fails.
-    pub fn inherit_failure(&mut self, key: &FlowKey, took: Duration, now: Duration) {
+    /// Tells the scope of a URL about its failures within its class, the last of which took this long. Otherwise
+    /// it would get the slots of a new path, and the wider scopes would count it as one more that fails.
+    pub fn inherit_failures(
+        &mut self,
+        key: &FlowKey,
+        failures: u32,
+        took: Duration,
+        now: Duration,
+    ) {
         let scope = self.scope_mut(key, key.path());
         scope.last_used = now;
-        scope.controller.breaker.inherit_failure(now);
+        scope.controller.breaker.inherit_failures(failures, now);
         scope.slots.inherit_failure(took);
     }
 

@@ -44,6 +44,15 @@ impl Gates {
         limits: &FlowLimits,
         (wall, now): (Time, Duration),
     ) {
+        if feedback.was_sent() {
+            self.last_result_at = (wall, now);
+        }
+        if pass.is_exempt
+            && let Some(path) = self.scopes.get_mut(&key.path())
+        {
+            path.exempt -= 1;
+        }
+
         self.leave_configured_limits(key, &feedback);
         self.judge_connection(key, &mut feedback, now);
         self.update_accept_queue(key, limits, pass.started, &feedback, now);

@@ -5,15 +5,19 @@
 //! about them. So a URL stays in its class until it differs from the rest in one of three ways:
 //!
 //! * It *dominates* the class: it has a large share of the attempts.
-//! * It keeps failing while the others succeed.
+//! * It keeps failing while the others succeed, or is one of a few that fail and has never succeeded.
 //! * It succeeds while the others keep failing, or has done so since before their 429s throttled the class.
+//!
+//! If all URLs that have failed within a class are apart, the class forgets their failures.
 
+mod culprits;
 mod recently_used;
 mod records;
 
 use std::time::Duration;
 
-use super::key::{AttemptKind, ScopeId};
+use super::controller::Admission;
+use super::key::{AttemptKind, GateKind, ScopeId};
 use super::target_feedback::Signal;
 use super::{Flow, FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
@@ -75,7 +79,9 @@ impl Flows {
             class_scope.and_then(|scope| scope.controller.throttle.rate_limited_since(now));
 
         let (record, class) = self.tenants.records_mut(url, key.class());
-        let fails_alone = record.fails_alone() && !bugs::on(Bug::FailingUrlStaysInClass);
+        let is_hopeless = record.is_hopeless(class, now) && !bugs::on(Bug::HopelessUrlStaysInClass);
+        let fails_alone =
+            (record.fails_alone() || is_hopeless) && !bugs::on(Bug::FailingUrlStaysInClass);
         let dominates = !key.kind.is_retry() && class.is_dominated_by(record, queued, now);
         let is_only_url = class.has_only(url);
         let is_bystander = limited_since.is_some_and(|since| record.is_flawless_since(since))
@@ -93,8 +99,9 @@ impl Flows {
             return Some(class_key);
         }
 
+        let is_class_failing = self.is_class_failing(key, now);
         let (record, class) = self.tenants.records_mut(url, key.class());
-        if record.apart_until.is_none() && record.is_untried() {
+        if record.apart_until.is_none() && (record.is_untried() || !is_class_failing) {
             class.count_untried_url(now);
         }
         None
@@ -142,9 +149,14 @@ impl Flows {
             return;
         }
 
+        let is_outside_class = key.own_url().is_some();
+        let is_throttled = signal != Signal::Success && self.is_class_throttled(key, now);
+
         let (record, class) = self.tenants.records_mut(url, key.class());
         record.took = feedback.took;
-        let is_outside_class = key.own_url().is_some();
+        if signal != Signal::Success && (!is_outside_class || record.last_failure.is_none()) {
+            class.culprits.record(url, is_throttled, now);
+        }
         if signal != Signal::Success && record.is_untried() && !is_outside_class {
             class.count_untried_failure(now);
         }
@@ -161,6 +173,41 @@ impl Flows {
         if signal == Signal::Success && is_outside_class && self.is_class_failing(key, now) {
             self.set_apart(key, now);
         }
+    }
+
+    /// Lets the class of a flow start afresh, if it has failed only for URLs that have been set apart since.
+    pub(super) fn clear_class(&mut self, key: &FlowKey, now: Duration) {
+        let is_innocent = self
+            .tenants
+            .classes
+            .get(key.class())
+            .is_some_and(|class| class.culprits.are_all(|url| self.is_apart(url, now)));
+        if !is_innocent || bugs::on(Bug::ClassKeepsFailuresOfUrlsApart) {
+            return;
+        }
+
+        let class = self.tenants.classes.entry(key.class(), |_| false);
+        class.forget_failures();
+        if let Some(scope) = self.gates.scopes.get_mut(&key.class()) {
+            scope.controller.forget_failures();
+            scope.slots.forget_hangs();
+        }
+
+        // Its flows may be in line at a wider gate, behind others to which that still applies.
+        let class_key = key.for_class();
+        for kind in AttemptKind::ALL {
+            self.leave_line(class_key.with_kind(kind).hash);
+        }
+    }
+
+    /// Returns whether a delivery was sent within its class, although its URL has been set apart since.
+    pub(super) fn has_left_class(
+        &self,
+        key: &FlowKey,
+        url: Option<ScopeId>,
+        now: Duration,
+    ) -> bool {
+        key.own_url().is_none() && url.is_some_and(|url| self.is_apart(url, now))
     }
 
     /// Returns whether the flow is that of a URL that is only trying to bypass its failing class.
@@ -229,6 +276,21 @@ impl Flows {
         now < until || (is_in_trouble() && !bugs::on(Bug::TroubledUrlRejoinsClass))
     }
 
+    fn is_class_throttled(&self, key: &FlowKey, now: Duration) -> bool {
+        let scope = self.gates.scopes.get(&key.class());
+        scope.is_some_and(|scope| scope.controller.throttle.allowance(now).is_some())
+    }
+
+    /// Returns whether a throttle would hold an attempt of the flow if it joined its class.
+    fn is_class_held(&self, key: &FlowKey, now: Duration) -> bool {
+        let gates = self
+            .gates
+            .controller_gates(&key.for_class(), &self.limits, now);
+        gates
+            .iter()
+            .any(|gate| gate.id.kind == GateKind::Throttle && gate.admission != Admission::Now)
+    }
+
     fn is_class_failing(&self, key: &FlowKey, now: Duration) -> bool {
         let (Some(scope), Some(class)) = (
             self.gates.scopes.get(&key.class()),
@@ -247,18 +309,22 @@ impl Flows {
     /// down, so each URL sends one at a time, and none that its task cannot spare.
     fn may_try_outside_class(&self, key: &FlowKey, now: Duration) -> bool {
         let has_attempts_left = matches!(key.kind, AttemptKind::First | AttemptKind::Retry);
-        if !has_attempts_left
-            || !self.is_class_failing(key, now)
-            || bugs::on(Bug::HealthyUrlStaysInClass)
-        {
+        if !has_attempts_left || bugs::on(Bug::HealthyUrlStaysInClass) {
             return false;
         }
 
         let Some(class) = self.tenants.classes.get(key.class()) else {
             return false;
         };
+        let is_failing = self.is_class_failing(key, now);
+        let is_held_for_few = class.culprits.are_few_but_some() && self.is_class_held(key, now);
+        if !is_failing && !is_held_for_few {
+            return false;
+        }
+
         let may_be_healthy = match self.tenants.urls.get(key.path()) {
-            Some(record) if !record.is_untried() => record.is_healthy(now),
+            Some(record) if is_failing && !record.is_untried() => record.is_healthy(now),
+            Some(record) if record.last_failure.is_some() => false,
             _ => class.admits_untried_url(now),
         };
 
@@ -299,18 +365,23 @@ impl Flows {
     /// Sets the URL of a flow apart, or keeps it so.
     fn set_apart(&mut self, key: &FlowKey, now: Duration) {
         let was_apart = self.is_apart(key.path(), now);
-        let (record, _) = self.tenants.records_mut(key.path(), key.class());
+        let (record, class) = self.tenants.records_mut(key.path(), key.class());
         record.apart_until = Some(now + APART_FOR);
         let has_failed = record.has_failed();
-        let lasting_failure = record.fails_alone().then_some(record.took);
+        let took = record.took;
+
+        // Nothing shows that the receiver of a hopeless URL is up, so the wider breakers must hold it at once.
+        let failures = if record.is_hopeless(class, now) {
+            record.failures_in_a_row()
+        } else {
+            u32::from(record.fails_alone())
+        };
 
         if was_apart || bugs::on(Bug::UrlLeavesAttemptsBehind) {
             return;
         }
-        if let Some(took) = lasting_failure
-            && !bugs::on(Bug::FailingUrlStartsAfresh)
-        {
-            self.gates.inherit_failure(key, took, now);
+        if failures > 0 && !bugs::on(Bug::FailingUrlStartsAfresh) {
+            self.gates.inherit_failures(key, failures, took, now);
         }
         for kind in AttemptKind::ALL {
             self.move_from_class(&key.with_kind(kind));
@@ -320,6 +391,7 @@ impl Flows {
         if has_failed && let Some(class) = self.gates.scopes.get_mut(&key.class()) {
             class.controller.throttle.forget_rate(now);
         }
+        self.clear_class(key, now);
     }
 
     /// Moves the attempts for a flow's URL there from the flow of its class.

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use super::culprits::Culprits;
 use crate::bugs::{self, Bug};
 use crate::executor::flow::key::{AttemptKind, ScopeId};
 use crate::executor::flow::recent::Recent;
+use crate::executor::flow::target_feedback::SLOW;
 
 /// First attempts are counted as they fall due, over one to two such periods.
 const DUE_PERIOD: Duration = Duration::from_secs(10);
@@ -25,6 +27,12 @@ const FAILURE_RATE_HIGH: f64 = 0.7;
 /// URL also fails alone after this many in a row, over this time, if another has succeeded as recently.
 const LASTING_FAILURES: u32 = 20;
 const LASTING_TIME: Duration = Duration::from_secs(10);
+
+/// While few URLs of a class fail, one that has never succeeded is *hopeless* after this many failures, of at least this
+/// many first attempts, over this time. The rest of the class need not have sent anything yet.
+const HOPELESS_FAILURES: u32 = 5;
+const HOPELESS_FIRST_ATTEMPTS: u32 = 2;
+const HOPELESS_TIME: Duration = Duration::from_secs(1);
 
 /// A success shows for this long that its URL is healthy, unless a failure follows.
 const HEALTHY_FOR: Duration = Duration::from_secs(600);
@@ -59,6 +67,7 @@ enum LastResult {
 struct FailureRun {
     since: Duration,
     length: u32,
+    first_attempts: u32,
     /// How likely they would be if the URL were like the rest of its class.
     chance: f64,
     /// When the latest one that has lowered that chance ended.
@@ -71,6 +80,7 @@ impl FailureRun {
         FailureRun {
             since: now,
             length: 0,
+            first_attempts: 0,
             chance: 1.0,
             weighed_at: Duration::ZERO,
             is_alone: false,
@@ -79,6 +89,9 @@ impl FailureRun {
 
     fn extend(&mut self, class: &ClassRecord, kind: AttemptKind, now: Duration) {
         self.length = self.length.saturating_add(1);
+        self.first_attempts = self
+            .first_attempts
+            .saturating_add((!kind.is_retry()).into());
 
         // A retry may fail through its task's own fault, and failures that come together have one cause.
         if !kind.is_retry() && class.last_success > Some(self.weighed_at) {
@@ -116,6 +129,28 @@ impl UrlRecord {
         matches!(self.last_result, Some(LastResult::Failure(run)) if run.is_alone)
     }
 
+    pub fn failures_in_a_row(&self) -> u32 {
+        match self.last_result {
+            Some(LastResult::Failure(run)) => run.length,
+            Some(LastResult::Success(_)) | None => 0,
+        }
+    }
+
+    pub fn is_hopeless(&self, class: &ClassRecord, now: Duration) -> bool {
+        let Some(LastResult::Failure(run)) = self.last_result else {
+            return false;
+        };
+
+        // A few tenants that fill their workers can keep each other out for a while.
+        let may_be_crowded_out = now < class.busy_until && self.took < SLOW;
+        class.culprits.are_few()
+            && !may_be_crowded_out
+            && self.first_success.is_none()
+            && run.length >= HOPELESS_FAILURES
+            && run.first_attempts >= HOPELESS_FIRST_ATTEMPTS
+            && now >= run.since + HOPELESS_TIME
+    }
+
     /// Returns whether the record should outlast a flood of URLs that are used only once.
     pub fn is_notable(&self) -> bool {
         self.apart_until.is_some() || self.successes > 1
@@ -126,6 +161,7 @@ impl UrlRecord {
 pub(super) struct ClassRecord {
     /// The URLs that have been set apart because they dominated the class.
     pub dominant: Vec<ScopeId>,
+    pub culprits: Culprits,
     due: Recent,
     seen_urls: SeenUrls,
     last_success_of_any: Option<Duration>,
@@ -182,6 +218,10 @@ impl ClassRecord {
 
     pub fn mostly_fails(&self) -> bool {
         self.failure_rate >= FAILURE_RATE_HIGH
+    }
+
+    pub fn forget_failures(&mut self) {
+        self.failure_rate = 0.0;
     }
 
     /// Returns whether an untried URL may pass the class while that is failing.

@@ -244,9 +244,74 @@ fn url_fails_alone_after_five_failures_between_successes_of_its_class() {
 }
 
 #[test]
+fn url_that_has_never_succeeded_is_hopeless_after_five_failures_in_a_second_beside_seven_others() {
+    let is_hopeless = |failures: u32, millis: u64, others: u64| {
+        let mut node = Node::new();
+        node.fail_others(others);
+        node.deliver(1, FAILURE);
+        let first_failure = node.now;
+        for _ in 1..failures {
+            node.deliver(1, FAILURE);
+        }
+
+        node.now = first_failure + Duration::from_millis(millis);
+        node.is_next_apart(1)
+    };
+
+    assert!(is_hopeless(5, 1_000, 7));
+
+    assert!(!is_hopeless(4, 1_000, 7));
+    assert!(!is_hopeless(5, 999, 7));
+    assert!(!is_hopeless(5, 1_000, 8));
+}
+
+#[test]
+fn failures_of_a_single_task_do_not_make_its_url_hopeless() {
+    let is_hopeless = |first_attempts: u32| {
+        let mut node = Node::new();
+        for index in 0..5 {
+            let (mut key, attempt) = node.due(1);
+            if index >= first_attempts {
+                key = key.with_kind(AttemptKind::Retry);
+            }
+            let permit = node.flows.issue_permit(&key, attempt, node.now);
+            let now = (NOW.0, node.now);
+            node.flows.release_permit(&key, permit, FAILURE, now);
+        }
+
+        node.now += SECOND;
+        node.is_next_apart(1)
+    };
+
+    assert!(is_hopeless(2));
+    assert!(!is_hopeless(1));
+}
+
+#[test]
+fn class_forgets_its_failures_once_all_urls_that_have_failed_within_a_minute_are_apart() {
+    let failures_of_class = |age_of_other_failure: u32| {
+        let mut node = Node::new();
+        node.fail_others(1);
+        node.now += age_of_other_failure * SECOND;
+        for _ in 0..5 {
+            node.deliver(1, FAILURE);
+        }
+
+        node.now += SECOND;
+        assert!(node.is_next_apart(1));
+        let class = &node.flows.gates.scopes[&url(1).class()];
+        class.controller.breaker.failures_in_a_row()
+    };
+
+    assert_eq!(failures_of_class(59), 6);
+    assert_eq!(failures_of_class(60), 0);
+}
+
+#[test]
 fn url_fails_alone_after_20_failures_in_ten_seconds_if_another_succeeds() {
     let fails_alone = |failures: u32, seconds: u32, has_success: bool| {
         let mut node = Node::new();
+        node.deliver(1, SUCCESS);
         node.flood(200);
         for _ in 1..failures {
             node.deliver(1, FAILURE);

@@ -72,7 +72,7 @@ impl WaitLimit {
     }
 
     /// Returns whether many requests time out or come close to that, as they do at the weakest of several backends.
-    fn is_timeout_near(&self, sample: Sample) -> bool {
+    pub(super) fn is_timeout_near(&self, sample: Sample) -> bool {
         // Slow jobs replace their results slowly, and the queue that those have met may be long gone.
         let half = self.timeout / 2;
         let are_jobs_slow = self.lowest_latency > WAIT_MAX && !bugs::on(Bug::PastQueueCutsSlowJobs);

@@ -7,6 +7,8 @@ use crate::bugs::{self, Bug};
 
 /// A cluster hesitates to undo a cut while its mean latency exceeds the timeout divided by this.
 const SLOW_CLUSTER_DIVISOR: u32 = 3;
+/// So does any node if many results come close to the timeout, while some take less than the timeout divided by this.
+const QUICK_BACKEND_DIVISOR: u32 = 5;
 
 impl WaitLimit {
     /// Ends the limit if its first cut has not lowered the latency, and returns whether it has.
@@ -42,6 +44,10 @@ impl WaitLimit {
         if self.end_if_refuted(sample, ending) {
             return false;
         }
+
+        // A cut also lowers the rate of the stronger backends, which hides its effect on the mean.
+        let has_weak_backend =
+            self.is_timeout_near(sample) && sample.fastest < self.timeout / QUICK_BACKEND_DIVISOR;
         let Some(limit) = &mut self.limit else {
             return true;
         };
@@ -54,7 +60,7 @@ impl WaitLimit {
         // Other nodes may have joined in since the cut, which hides some of its effect.
         let is_slow_cluster = self.lead.role(ending.now) == Role::Leader
             && sample.mean > self.timeout / SLOW_CLUSTER_DIVISOR;
-        let is_timeout_near = sample.are_timeouts_frequent || is_slow_cluster;
+        let is_timeout_near = sample.are_timeouts_frequent || is_slow_cluster || has_weak_backend;
 
         let is_proven = self.queue == Queue::Proven;
         let (latency, size_before) =

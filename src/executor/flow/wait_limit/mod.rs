@@ -8,7 +8,8 @@
 //! latency depends on the load (`onset.rs`, `rise.rs`, `guests.rs`). From then on, the backlog is judged by its
 //! mean latency. Once the workers are busy, that is proportional to its concurrency, however a load balancer
 //! divides the requests among them. A cut that does not lower it is undone (`cuts.rs`, `judgement.rs`).
-//! The nodes of a cluster decide together (`lead.rs`), and a second backlog starts carefully (`newcomer.rs`).
+//! The nodes of a cluster decide together (`lead.rs`), a second backlog starts carefully (`newcomer.rs`), and keys
+//! that are on time are not held (`passes.rs`).
 
 mod burst;
 mod cuts;
@@ -18,6 +19,7 @@ mod lead;
 mod limit;
 mod newcomer;
 mod onset;
+mod passes;
 mod pause;
 mod recovery;
 mod rise;
@@ -26,6 +28,7 @@ mod witnesses;
 
 pub(super) use guests::{Guest, UsualLatency};
 pub(super) use lead::Decision;
+pub(super) use passes::{KeyLatency, KeyRecord};
 pub(super) use witnesses::Witnesses;
 
 use std::time::Duration;
@@ -38,6 +41,7 @@ use self::lead::Lead;
 use self::limit::Limit;
 use self::newcomer::{NEW_AFTER, Newcomer};
 use self::onset::Onset;
+use self::passes::Passes;
 use self::pause::Pause;
 use self::rise::Rise;
 use self::sample::Sampler;
@@ -57,9 +61,6 @@ const LONG_WAIT: Duration = Duration::from_millis(1_500);
 const LONG_WAIT_COUNTS_FOR: Duration = Duration::from_secs(15);
 /// A latency counts as still rising for this long after it has passed its previous maximum again.
 const RISING_FOR: Duration = Duration::from_secs(10);
-/// Keys with nothing in flight may pass the limit this many times in each round trip, and at least this often.
-const PASSES_PER_ROUND: u32 = 2;
-const PASS_INTERVAL_MAX: Duration = Duration::from_millis(300);
 /// A limit ends after this long without a success, or after this many round trips if that is longer.
 const END_AFTER: Duration = Duration::from_secs(30);
 const END_AFTER_ROUNDS: u32 = 4;
@@ -121,6 +122,7 @@ pub(super) struct WaitLimit {
     is_new: bool,
     newcomer: Option<Box<Newcomer>>,
     guests: Guests,
+    passes: Passes,
     pause: Pause,
     sampler: Sampler,
     /// The fastest and the slowest success.
@@ -137,8 +139,6 @@ pub(super) struct WaitLimit {
     /// When the latest success ended, and how long it took.
     last_success: Duration,
     last_latency: Duration,
-    /// When a delivery last started although the limit was reached.
-    last_pass: Duration,
 }
 
 impl WaitLimit {
@@ -175,6 +175,12 @@ impl WaitLimit {
         sizes.into_iter().flatten().min()
     }
 
+    /// Returns whether this many deliveries that are not exempt fill the limit.
+    fn is_reached(&self, in_flight: usize, now: Duration) -> bool {
+        self.size(now)
+            .is_some_and(|size| in_flight >= size as usize)
+    }
+
     /// Stuck deliveries may use no worker, so each period without a success admits as many again.
     fn cut_size(&self, now: Duration) -> Option<u32> {
         let limit = self.limit.as_ref().filter(|_| now < self.ends_at())?;
@@ -208,14 +214,6 @@ impl WaitLimit {
         self.burst.limit(now).is_some() || limit.is_some_and(|limit| limit.is_for_burst)
     }
 
-    /// Returns when a key that has nothing in flight may pass the limit.
-    pub fn next_pass(&self) -> Duration {
-        if self.round_trip.is_zero() {
-            return self.last_pass + PASS_INTERVAL_MAX;
-        }
-        self.last_pass + PASS_INTERVAL_MAX.min(self.round_trip / PASSES_PER_ROUND)
-    }
-
     fn stuck_after(&self) -> Duration {
         if bugs::on(Bug::StuckRequestsFillWaitLimit) {
             return END_AFTER;
@@ -231,13 +229,13 @@ impl WaitLimit {
         (silence.as_nanos() / self.stuck_after().as_nanos()) as u32
     }
 
-    /// Records the start of a delivery that meets this many others.
-    pub fn on_start(&mut self, others: usize, now: Duration) {
+    /// Records the start of a delivery that is not exempt. It meets this many others, of which some may be.
+    pub fn on_start(&mut self, others: usize, exempt: usize, now: Duration) {
         self.is_new |= others == 0 && now >= self.last_success + NEW_AFTER;
 
-        let is_pass = self.size(now).is_some_and(|size| others >= size as usize);
+        let is_pass = self.is_reached(others - exempt, now);
         if is_pass {
-            self.last_pass = now;
+            self.passes.last_pass = now;
         }
 
         // A delivery that passes a new limit still meets the old queue.
@@ -245,7 +243,11 @@ impl WaitLimit {
             self.guests.on_start(now);
             self.sampler.begin(now);
         }
+        self.count_start(others, now);
+    }
 
+    /// Records the start of any delivery for the measurements.
+    pub fn count_start(&mut self, others: usize, now: Duration) {
         self.onset.on_start(others, now);
         self.rise.on_start(now);
         self.sampler.on_start(others, now);

@@ -126,6 +126,15 @@ impl Limit {
         limit.coverage.add_all();
         Box::new(limit)
     }
+
+    /// Returns whether it is due to the timeouts of other members, and this one has only been turned away. It would
+    /// otherwise wait for requests that hang.
+    fn is_for_others(&self, standing: Standing) -> bool {
+        matches!(self.kind, LimitKind::Concurrency(_))
+            && !standing.is_task
+            && standing.last_timeout < Some(self.since.saturating_sub(MEMORY))
+            && !self.covers_class[Class::New as usize]
+    }
 }
 
 #[derive(Debug)]
@@ -208,6 +217,7 @@ impl Throttle {
         let applies = limit.covers_class[class as usize]
             && class != Class::Healthy
             && !limit.gives_way_to(standing.own_limit)
+            && !limit.is_for_others(standing)
             && limit.coverage.includes(standing.kind);
         applies.then(|| match &limit.kind {
             LimitKind::Rate(pace) => pace.admission(now),
@@ -392,6 +402,11 @@ impl Throttle {
         {
             tally.excess = 0;
         }
+    }
+
+    pub(super) fn forget_overload(&mut self) {
+        self.limit = None;
+        self.evidence = None;
     }
 
     pub(super) fn on_start(&mut self, standing: Standing, now: Duration) -> Ticket {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 
 use self::growth::{GROWTH_PERIOD, Probe};
-use self::trial::{BeforeCut, Trial};
+use self::trial::{BeforeCut, LastStarts, Trial};
 
 #[derive(Debug)]
 pub(super) struct Limit {
@@ -32,6 +32,7 @@ pub(super) struct Limit {
     quickest_at_cut: Option<Duration>,
     /// How many of them have timed out.
     timeouts_at_cut: u32,
+    last_starts: LastStarts,
     /// The latest step of growth, or zero if the latest sample has led to none.
     step: f64,
     probe: Option<Probe>,
@@ -63,6 +64,7 @@ impl Limit {
             trial: None,
             quickest_at_cut: None,
             timeouts_at_cut: 0,
+            last_starts: LastStarts::default(),
             step: 0.0,
             probe: None,
             is_recovering: false,
@@ -93,6 +95,7 @@ impl Limit {
         self.last_cut = now;
         self.quickest_at_cut = None;
         self.timeouts_at_cut = 0;
+        self.last_starts = LastStarts::default();
         self.size = size;
         self.step = 0.0;
         self.is_recovering = false;

@@ -30,6 +30,11 @@ pub(in crate::executor::flow::wait_limit) const UNCHANGED_LATENCY_SHARE: f64 = 0
 const FIRST_CUT_SHARE_MAX: f64 = 0.8;
 /// That is checked for up to this many samples, until one of them proves a queue.
 const FIRST_CUT_SAMPLES_MAX: u32 = 3;
+/// The deliveries that started within the latency divided by this before a cut show how long the queue was by then.
+const LAST_STARTS_DIVISOR: u32 = 4;
+/// It takes this many of them, and their mean counts less this many standard errors.
+const LAST_STARTS_MIN: u32 = 5;
+const LAST_STARTS_ERRORS: f64 = 1.5;
 
 /// One or more cuts that have yet to show their effect.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
@@ -62,6 +67,36 @@ impl BeforeCut {
             pace,
             ..BeforeCut::default()
         }
+    }
+}
+
+/// The latencies, in seconds, of the deliveries that started just before a cut. A queue that was still growing has
+/// made them slower than any result by then. Unlike all that were in flight, they do not favour long jobs.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LastStarts {
+    count: u32,
+    sum: f64,
+    squares: f64,
+}
+
+impl LastStarts {
+    fn record(&mut self, took: Duration) {
+        self.count += 1;
+        self.sum += took.as_secs_f64();
+        self.squares += took.as_secs_f64().powi(2);
+    }
+
+    /// Returns a latency that their true mean is likely to exceed.
+    fn lower_bound(self) -> Duration {
+        if self.count < LAST_STARTS_MIN || bugs::on(Bug::GrowingQueueHidesCut) {
+            return Duration::ZERO;
+        }
+
+        let count = f64::from(self.count);
+        let mean = self.sum / count;
+        let variance = (self.squares / count - mean.powi(2)).max(0.0);
+        let error = (variance / (count - 1.0)).sqrt();
+        Duration::try_from_secs_f64(mean - LAST_STARTS_ERRORS * error).unwrap_or_default()
     }
 }
 
@@ -102,6 +137,12 @@ impl Limit {
     pub fn record(&mut self, ending: Ending, has_timed_out: bool) {
         if ending.started() > self.last_cut {
             return;
+        }
+
+        if let Some(trial) = &self.trial
+            && ending.started() + trial.latency_before / LAST_STARTS_DIVISOR >= self.last_cut
+        {
+            self.last_starts.record(ending.took);
         }
 
         self.timeouts_at_cut += u32::from(has_timed_out);
@@ -168,7 +209,8 @@ impl Limit {
         trial.samples += 1;
         trial.latency_before = trial
             .latency_before
-            .max(self.quickest_at_cut.unwrap_or_default());
+            .max(self.quickest_at_cut.unwrap_or_default())
+            .max(self.last_starts.lower_bound());
         let trial = *trial;
 
         let removed = trial.size_before.saturating_sub(self.size);

@@ -56,7 +56,7 @@ fn path_that_is_on_time_is_cut_only_for_ten_seconds_after_its_latency_has_risen_
         let mut limit = Path::new(Queue::Proven).limit;
         limit.timeout = TIMEOUT;
         for _ in 0..24 {
-            limit.on_start(0, Duration::ZERO);
+            limit.on_start(0, 0, Duration::ZERO);
         }
 
         limit.rise.compare_with(millis(2_000));
@@ -152,7 +152,7 @@ fn such_a_delay_leaves_150_milliseconds_and_needs_similar_latencies_among_the_la
     let wait = |mean, results: &[(usize, u64)]| {
         let mut limit = Path::suspected().limit;
         limit.lowest_latency = Duration::ZERO;
-        limit.on_start(0, Duration::ZERO);
+        limit.on_start(0, 0, Duration::ZERO);
         for (started, delay) in [(1, 1), (2, 1), (3, 1), (4, 4_000)] {
             limit.guests.record(Some(guest(started, delay)));
         }
@@ -229,6 +229,29 @@ fn cut_is_compared_with_the_quickest_delivery_before_it_if_that_was_slower_than_
 
     assert!(is_kept([3_000, 3_000]));
     assert!(!is_kept([3_000, 2_000]));
+}
+
+#[test]
+fn cut_is_also_compared_with_five_deliveries_from_the_last_quarter_of_a_round_trip_before_it() {
+    let is_kept = |latencies: &[u64], lead: u64| {
+        let mut path = Path::suspected();
+        assert_eq!(path.round(2_000, &[1_250]), Some(28));
+
+        path.limit.record(ending(2_000, SLOTS, path.now), false);
+        for took in latencies {
+            let end = path.now - lead + took;
+            path.limit.record(ending(*took, SLOTS, end), false);
+        }
+        path.round(2_000, &[]).is_some()
+    };
+
+    assert!(is_kept(&[3_000; 5], 500));
+    assert!(!is_kept(&[3_000; 4], 500));
+    assert!(!is_kept(&[3_000; 5], 501));
+
+    // Their mean counts for less the more they vary.
+    assert!(is_kept(&[2_600, 2_600, 3_000, 3_400, 3_400], 0));
+    assert!(!is_kept(&[2_400, 2_400, 3_000, 3_600, 3_600], 0));
 }
 
 #[test]
@@ -310,6 +333,30 @@ fn cuts_must_take_70_percent_to_count_as_useless_while_timeouts_are_frequent() {
 }
 
 #[test]
+fn so_they_must_if_many_results_are_slow_and_one_takes_under_a_fifth_of_the_timeout() {
+    let is_kept = |fastest| {
+        let mut path = Path::suspected();
+        assert_eq!(path.round(2_000, &[1_250]), Some(28));
+
+        path.limit.timeout = TIMEOUT;
+        for _ in 0..64 {
+            let slow = ending(5_000, 28, path.now);
+            path.limit.sampler.record(slow, false);
+        }
+
+        let uneven = Sample {
+            fastest: millis(fastest),
+            ..sample(2_000)
+        };
+        path.limit.adjust(uneven, ending(2_000, 28, path.now));
+        path.size().is_some()
+    };
+
+    assert!(is_kept(1_999));
+    assert!(!is_kept(2_000));
+}
+
+#[test]
 fn useless_cut_leaves_the_suspicion_if_the_latency_has_fallen_by_a_tenth() {
     let queue_after = |latency| {
         let mut path = Path::suspected();
@@ -350,7 +397,7 @@ fn limit_is_cut_whatever_it_has_learned_once_slow_results_add_an_eighth_of_the_t
 
         path.now += age;
         path.limit.last_success = millis(path.now);
-        path.limit.on_start(0, millis(path.now));
+        path.limit.on_start(0, 0, millis(path.now));
         path.limit.adjust(sample(3_000), ending(3_000, 9, path.now));
         path.size()
     };
@@ -465,13 +512,13 @@ fn limit_ends_30_seconds_or_four_round_trips_after_the_last_success() {
 fn limit_may_be_passed_twice_in_each_round_trip_and_every_300_milliseconds() {
     let mut path = Path::limited();
 
-    path.limit.on_start(8, millis(path.now));
+    path.limit.on_start(8, 0, millis(path.now));
     assert!(path.limit.next_pass() <= millis(path.now));
 
-    path.limit.on_start(9, millis(path.now));
+    path.limit.on_start(9, 0, millis(path.now));
     assert_eq!(path.limit.next_pass(), millis(path.now + 225));
 
     path.round(800, &[400]);
-    path.limit.on_start(9, millis(path.now));
+    path.limit.on_start(9, 0, millis(path.now));
     assert_eq!(path.limit.next_pass(), millis(path.now + 300));
 }

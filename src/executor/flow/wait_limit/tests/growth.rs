@@ -59,7 +59,7 @@ fn long_delay_that_the_path_confirms_restrains_growth_for_ten_seconds() {
     let step = |slow_result, delays: &[u64], since: u64| {
         let mut limit = Path::limited().limit;
         limit.limit.as_mut().unwrap().size = 40;
-        limit.on_start(0, Duration::ZERO);
+        limit.on_start(0, 0, Duration::ZERO);
         for (index, delay) in (0..).zip(delays) {
             limit
                 .guests

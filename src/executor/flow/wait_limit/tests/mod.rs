@@ -4,6 +4,7 @@ mod cuts;
 mod growth;
 mod lead;
 mod newcomer;
+mod passes;
 mod path;
 mod signs;
 
@@ -117,7 +118,7 @@ fn keys_do_not_pass_the_limit_for_a_burst_at_will() {
     let mut limit = unlimited();
     limits_of_burst(&mut limit, 3);
 
-    limit.on_start(SLOTS as usize, millis(1_500));
+    limit.on_start(SLOTS as usize, 0, millis(1_500));
     assert_eq!(limit.next_pass(), millis(1_800));
 }
 
@@ -194,7 +195,7 @@ fn delivery_that_passes_the_limit_does_not_begin_a_sample() {
     let completes_sample = |others| {
         let mut limit = unlimited();
         limit.limit = Some(Limit::new(4, Duration::ZERO, Duration::ZERO));
-        limit.on_start(others, Duration::ZERO);
+        limit.on_start(others, 0, Duration::ZERO);
 
         (0..12).any(|_| {
             limit

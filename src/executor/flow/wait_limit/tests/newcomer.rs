@@ -143,7 +143,7 @@ fn watched_path_is_new_again_after_two_idle_seconds() {
     let is_new = |others, idle_for: u64| {
         let mut limit = unlimited();
         limit.on_success(ending(100, 5, 100), TIMEOUT, None);
-        limit.on_start(others, millis(100 + idle_for));
+        limit.on_start(others, 0, millis(100 + idle_for));
         limit.is_new()
     };
 
@@ -226,6 +226,6 @@ fn newcomer_whose_jobs_are_still_running_after_15_seconds_is_released() {
 #[test]
 fn idle_keys_pass_a_newcomer_every_300_milliseconds() {
     let mut newcomer = Origin::new(100, 100).newcomer;
-    newcomer.on_start(5, millis(ARRIVAL));
+    newcomer.on_start(5, 0, millis(ARRIVAL));
     assert_eq!(newcomer.next_pass(), millis(ARRIVAL + 300));
 }

@@ -49,7 +49,7 @@ impl Path {
 
     pub fn complete(&mut self, sample: Sample, waits: &[u64]) -> Option<u32> {
         let in_flight = self.size().unwrap_or(SLOTS).min(SLOTS);
-        self.limit.on_start(0, millis(self.now));
+        self.limit.on_start(0, 0, millis(self.now));
         for wait in waits {
             self.limit.guests.record(Some(guest(self.now + 1, *wait)));
             self.now += 1 + wait;
