@@ -242,6 +242,8 @@ fn cut_is_also_compared_with_five_deliveries_from_the_last_quarter_of_a_round_tr
             let end = path.now - lead + took;
             path.limit.record(ending(*took, SLOTS, end), false);
         }
+
+        path.round(2_000, &[]);
         path.round(2_000, &[]).is_some()
     };
 
