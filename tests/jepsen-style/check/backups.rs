@@ -7,6 +7,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::json_helpers::{items, number, task_key, text};
+use super::model::{Model, ScheduleVersion};
 use super::recorded_run::{RecordedRun, TaskKey, TaskVersion};
 use super::replay::ReplayedLog;
 use super::{Findings, Verdict};
@@ -70,9 +71,10 @@ fn compare_with_log(
     findings: &mut Findings,
 ) {
     let index = number(&restore["index"]);
-    let keys: BTreeSet<&TaskKey> = replayed.model.versions.keys().chain(tasks.keys()).collect();
+    let model = &replayed.model;
+    let keys: BTreeSet<&TaskKey> = model.versions.keys().chain(tasks.keys()).collect();
     for key in keys {
-        let logged = replayed.model.version_at(key, index);
+        let logged = model.version_at(key, index);
         let restored = tasks.get(key);
         let matches = match (logged, restored) {
             (Some(logged), Some(restored)) if restored.index > index => {
@@ -81,9 +83,9 @@ fn compare_with_log(
                 let skipped = (&*logged.stage, &*restored.stage) == ("scheduled", "cancelled")
                     && is_run_in_operator_pause(restore, key);
                 // A successor replaces a task whose attempt the restore has ended.
-                let replacement = replayed.model.replacement_at(key, logged.index);
+                let replacement = model.replacement_at(key, logged.index);
                 let was_replaced = replacement.is_some() && restored.due_ms == replacement;
-                let cancelled = skipped || is_superseded_run(restore, tasks, key, restored);
+                let cancelled = skipped || is_superseded_run(model, restore, tasks, key, restored);
                 !["done", "dead", "cancelled"].contains(&logged.stage.as_str())
                     && (["triggered", &logged.stage].contains(&&*restored.stage)
                         || cancelled
@@ -94,10 +96,10 @@ fn compare_with_log(
             (None, Some(restored)) => {
                 restored.index > index
                     && (["scheduled", "triggered"].contains(&restored.stage.as_str())
-                        || is_superseded_run(restore, tasks, key, restored))
-                    && pause_of_run(restore, key).is_some_and(|pause| !pause.covers_run)
+                        || is_superseded_run(model, restore, tasks, key, restored))
+                    && is_owed_run(restore, key)
             }
-            (Some(_), None) => replayed.model.is_purged_at(key, index),
+            (Some(_), None) => model.is_purged_at(key, index),
             // A task that is due but held by the pause is reported as triggered.
             (Some(logged), Some(restored))
                 if ["scheduled", "retrying"].contains(&&*logged.stage) =>
@@ -112,10 +114,51 @@ fn compare_with_log(
         };
         findings.check(matches, || {
             format!(
-                "I-41: {key:?} was {logged:?} at index {index}, and is restored as {restored:?}"
+                "I-41: {key:?} was {logged:?} at index {index}, and is restored as {restored:?}{}",
+                describe_schedule(model, restore, tasks, key)
             )
         });
     }
+}
+
+/// Describes what may explain a change to a schedule's run, in short lines: a CI log keeps those,
+/// but not the report. Returns nothing for other tasks.
+fn describe_schedule(
+    model: &Model,
+    restore: &Value,
+    tasks: &BTreeMap<TaskKey, TaskVersion>,
+    key: &TaskKey,
+) -> String {
+    let Some((name, _)) = key.1.split_once(':') else {
+        return String::new();
+    };
+    let id = format!("{}.{name}", key.0);
+    let Some(schedule) = model.schedules.get(&id) else {
+        return String::new();
+    };
+
+    let listed = items(&restore["schedules"]).iter().find(|s| s["id"] == id);
+    let pause = listed.map(|schedule| schedule["paused"].to_string());
+    let versions: Vec<_> = schedule
+        .versions
+        .iter()
+        .map(|v| (v.number, v.until, text(&v.definition["overlap"])))
+        .collect();
+    let prefix = format!("{name}:");
+    let changed: Vec<_> = tasks
+        .iter()
+        .filter(|((_, id), run)| id.starts_with(&prefix) && run.index > number(&restore["index"]))
+        .map(|((_, id), run)| (id, &run.stage, run.index))
+        .collect();
+    format!("\npause: {pause:?}\nversions: {versions:?}\nchanged runs: {changed:?}")
+}
+
+/// Returns the planned time in the id of a schedule's run. A manual run has none.
+fn planned_ms((_, id): &TaskKey) -> Option<u64> {
+    if id.contains(":run:") {
+        return None;
+    }
+    id.rsplit(':').next()?.parse().ok()
 }
 
 /// Describes how the schedule that created a task is paused in the restored cluster.
@@ -126,11 +169,11 @@ struct SchedulePause {
     covers_run: bool,
 }
 
-fn pause_of_run(restore: &Value, (app, id): &TaskKey) -> Option<SchedulePause> {
-    let (name, rest) = id.split_once(':')?;
-    let planned_ms: i64 = rest.rsplit(':').next()?.parse().ok()?;
+fn pause_of_run(restore: &Value, key: &TaskKey) -> Option<SchedulePause> {
+    let (name, _) = key.1.split_once(':')?;
+    let planned_ms = planned_ms(key)? as i64;
     let mut schedules = items(&restore["schedules"]).iter();
-    let wanted = format!("{app}.{name}");
+    let wanted = format!("{}.{name}", key.0);
     let pause = &schedules.find(|schedule| schedule["id"] == wanted)?["paused"];
     let since: jiff::Timestamp = pause["since"].as_str()?.parse().ok()?;
     Some(SchedulePause {
@@ -145,28 +188,44 @@ fn is_run_in_operator_pause(restore: &Value, key: &TaskKey) -> bool {
     pause_of_run(restore, key).is_some_and(|pause| pause.covers_run && !pause.by_restore)
 }
 
-/// Returns whether `cancel_running` cancelled the run for a later one that was planned before the
-/// pause. The original cluster would have done the same.
+/// Returns the version of the schedule that a planned run belongs to, according to the log. The
+/// restored cluster lists only the newest version, but may still owe runs of an older one.
+fn version_of_run<'a>(model: &'a Model, (app, id): &TaskKey) -> Option<&'a ScheduleVersion> {
+    let (name, rest) = id.split_once(':')?;
+    let number: u64 = rest.split_once(':')?.0.parse().ok()?;
+    let schedule = model.schedules.get(&format!("{app}.{name}"))?;
+    schedule.versions.iter().find(|v| v.number == number)
+}
+
+/// Returns whether the run was planned before its schedule was paused. The restored cluster creates
+/// such a run if the backup does not contain it yet.
+fn is_owed_run(restore: &Value, key: &TaskKey) -> bool {
+    pause_of_run(restore, key).is_some_and(|pause| !pause.covers_run)
+}
+
+/// Returns whether `cancel_running` cancelled the run for a later one that the schedule still owed.
+/// The original cluster would have done the same. The policy is that of the later run's version.
 fn is_superseded_run(
+    model: &Model,
     restore: &Value,
     tasks: &BTreeMap<TaskKey, TaskVersion>,
-    (app, id): &TaskKey,
+    key: &TaskKey,
     run: &TaskVersion,
 ) -> bool {
-    let Some((name, _)) = id.split_once(':') else {
+    let Some((name, _)) = key.1.split_once(':') else {
         return false;
     };
-    let wanted = format!("{app}.{name}");
     let prefix = format!("{name}:");
-    let cancels = |s: &Value| s["id"] == wanted && s["overlap"] == "cancel_running";
-    let is_successor = |(key, later): (&TaskKey, &TaskVersion)| {
-        (&key.0 == app && key.1.starts_with(&prefix))
-            && (later.index >= run.index && later.due_ms > run.due_ms)
-            && pause_of_run(restore, key).is_some_and(|pause| !pause.covers_run)
+    let cancels = |version: &ScheduleVersion| version.definition["overlap"] == "cancel_running";
+
+    // Jitter and the pace of a catch-up change the order of due times, but not of planned times.
+    let is_successor = |(later_key, later): (&TaskKey, &TaskVersion)| {
+        (later_key.0 == key.0 && later_key.1.starts_with(&prefix))
+            && (later.index >= run.index && planned_ms(later_key) > planned_ms(key))
+            && is_owed_run(restore, later_key)
+            && version_of_run(model, later_key).is_some_and(cancels)
     };
-    run.stage == "cancelled"
-        && items(&restore["schedules"]).iter().any(cancels)
-        && tasks.iter().any(is_successor)
+    run.stage == "cancelled" && tasks.iter().any(is_successor)
 }
 
 fn check_paused(restore: &Value, tasks: &BTreeMap<TaskKey, TaskVersion>, findings: &mut Findings) {
@@ -206,8 +265,8 @@ fn check_higher_fences(run: &RecordedRun, restore: &Value, findings: &mut Findin
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample_run_builder::{RunBuilder, fence, item, us};
-    use super::{NAME, TaskVersion, is_superseded_run};
+    use super::super::sample_run_builder::{RunBuilder, at, fence, item, ms, us};
+    use super::NAME;
     use serde_json::{Value, json};
 
     /// Builds a valid recorded test run in which a backup taken at log index 6 is restored.
@@ -237,39 +296,45 @@ mod tests {
         run(|r| r["tasks"][1] = item("c", 7, "scheduled", 1_000, 0)).fails(NAME, "was None");
     }
 
-    #[test]
-    fn run_is_superseded_only_by_one_planned_before_the_pause() {
-        let is_superseded = |overlap: &str, successor_ms: u64| {
-            let paused = json!({ "since": "1970-01-01T00:00:05Z", "by": "restore" });
-            let schedule = json!({ "id": "app.s", "overlap": overlap, "paused": paused });
-            let run = |due_ms: u64, stage: &str| {
-                let version = TaskVersion::from_json(&item("s", 9, stage, due_ms, 0));
-                (("app".to_owned(), format!("s:{due_ms}")), version.unwrap())
-            };
-            let (key, first) = run(1_000, "cancelled");
-            let tasks = [(key.clone(), first.clone()), run(successor_ms, "triggered")];
-            let restore = json!({ "schedules": [schedule] });
-            is_superseded_run(&restore, &tasks.into(), &key, &first)
+    /// Builds a run in which schedule `app.s` has one version for each of `overlaps`. The restored
+    /// cluster has paused it at 5 s, and has cancelled the run of 2 s for that of `successor_ms`.
+    /// Both runs belong to version 1.
+    fn run_with_successor(overlaps: &[&str], successor_ms: u64) -> RunBuilder {
+        let task = |planned: u64, stage: &str| {
+            item(&format!("s:1:{}", ms(planned)), 99, stage, planned, 0)
         };
-        assert!(is_superseded("cancel_running", 4_000));
-        assert!(!is_superseded("cancel_running", 6_000));
-        assert!(!is_superseded("cancel_running", 500));
-        assert!(!is_superseded("skip", 4_000));
+        let mut run = run(|r| {
+            let paused = json!({ "since": at(5_000), "by": "restore" });
+            r["schedules"][0] =
+                json!({ "id": "app.s", "overlap": overlaps.last(), "paused": paused });
+
+            let tasks = r["tasks"].as_array_mut().unwrap();
+            tasks.push(task(2_000, "cancelled"));
+            tasks.push(task(successor_ms, "triggered"));
+        });
+
+        for (n, overlap) in overlaps.iter().enumerate() {
+            let put = json!({
+                "id": "app.s", "create": n == 0, "definition": { "overlap": overlap },
+                "after": at(if n == 0 { 0 } else { 5_000 }),
+            });
+            run.log("putschedule", 5_000, put);
+        }
+        run
     }
 
     #[test]
-    fn run_created_after_the_restore_may_be_superseded() {
-        let with_overlap = |overlap: &str| {
-            run(|r| {
-                let paused = json!({ "since": "1970-01-01T00:00:05Z", "by": "restore" });
-                r["schedules"][0] = json!({ "id": "app.s", "overlap": overlap, "paused": paused });
-                let tasks = r["tasks"].as_array_mut().unwrap();
-                tasks.push(item("s:1000", 99, "cancelled", 1_000, 0));
-                tasks.push(item("s:2000", 99, "triggered", 2_000, 0));
-            })
-        };
-        with_overlap("cancel_running").passes(NAME);
-        with_overlap("skip").fails(NAME, "was None");
+    fn run_is_superseded_only_by_a_later_one_that_was_still_owed() {
+        run_with_successor(&["cancel_running"], 4_000).passes(NAME);
+        run_with_successor(&["cancel_running"], 6_000).fails(NAME, "was None");
+        run_with_successor(&["cancel_running"], 1_000).fails(NAME, "was None");
+    }
+
+    #[test]
+    fn run_is_superseded_by_the_policy_of_its_successors_version() {
+        run_with_successor(&["cancel_running", "skip"], 4_000).passes(NAME);
+        run_with_successor(&["skip", "cancel_running"], 4_000).fails(NAME, "was None");
+        run_with_successor(&["skip"], 4_000).fails(NAME, "was None");
     }
 
     #[test]
