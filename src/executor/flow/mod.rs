@@ -51,6 +51,7 @@ mod trials;
 mod turn_gates;
 mod turns;
 mod url_rounds;
+mod wait_feedback;
 mod wait_gate;
 mod wait_limit;
 
@@ -74,7 +75,7 @@ pub(super) use key::{AttemptKind, FlowHash, FlowKey, ScopeId};
 pub(super) use permit::DeliveryPermit;
 pub use status::TargetView;
 pub(super) use target_feedback::TargetFeedback;
-pub(super) use wait_gate::Announcement;
+pub(super) use wait_feedback::Announcement;
 
 /// An application's name.
 pub(super) type App = Arc<str>;

@@ -11,15 +11,15 @@
 //! If all URLs that have failed within a class are apart, the class forgets their failures.
 
 mod culprits;
+mod failing_class;
 mod recently_used;
 mod records;
 
 use std::time::Duration;
 
-use super::controller::Admission;
-use super::key::{AttemptKind, GateKind, ScopeId};
+use super::key::{AttemptKind, ScopeId};
 use super::target_feedback::Signal;
-use super::{Flow, FlowKey, Flows, TargetFeedback};
+use super::{FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 use crate::model::Seq;
 use recently_used::RecentlyUsed;
@@ -27,16 +27,12 @@ use records::{ClassRecord, UrlRecord};
 
 /// A mailing that is sorted by tenant would otherwise set them all apart, one after another.
 const DOMINANT_URLS_MAX: usize = 8;
-/// A class counts as failing after this many failures in a row, even if they are all retries.
-const CLASS_FAILURES_MIN: u32 = 20;
 /// A URL stays apart for this long after it has last stood out or failed, and then until its trouble has ended.
 const APART_FOR: Duration = Duration::from_secs(60);
 /// A rejection beside this many other deliveries suggests that they have taken all workers.
 const BUSY_DELIVERIES_MIN: usize = 3;
 /// How long the workers then count as taken.
 const BUSY_FOR: Duration = Duration::from_secs(10);
-/// A probe is chosen among this many of the oldest attempts of a class.
-const PROBE_CANDIDATES_MAX: usize = 1_024;
 
 /// What a node remembers about the URLs that have ids, and about their classes.
 #[derive(Default)]
@@ -175,31 +171,6 @@ impl Flows {
         }
     }
 
-    /// Lets the class of a flow start afresh, if it has failed only for URLs that have been set apart since.
-    pub(super) fn clear_class(&mut self, key: &FlowKey, now: Duration) {
-        let is_innocent = self
-            .tenants
-            .classes
-            .get(key.class())
-            .is_some_and(|class| class.culprits.are_all(|url| self.is_apart(url, now)));
-        if !is_innocent || bugs::on(Bug::ClassKeepsFailuresOfUrlsApart) {
-            return;
-        }
-
-        let class = self.tenants.classes.entry(key.class(), |_| false);
-        class.forget_failures();
-        if let Some(scope) = self.gates.scopes.get_mut(&key.class()) {
-            scope.controller.forget_failures();
-            scope.slots.forget_hangs();
-        }
-
-        // Its flows may be in line at a wider gate, behind others to which that still applies.
-        let class_key = key.for_class();
-        for kind in AttemptKind::ALL {
-            self.leave_line(class_key.with_kind(kind).hash);
-        }
-    }
-
     /// Returns whether a delivery was sent within its class, although its URL has been set apart since.
     pub(super) fn has_left_class(
         &self,
@@ -210,34 +181,12 @@ impl Flows {
         key.own_url().is_none() && url.is_some_and(|url| self.is_apart(url, now))
     }
 
-    /// Returns whether the flow is that of a URL that is only trying to bypass its failing class.
-    pub(super) fn is_bypassing_class(&self, key: &FlowKey) -> bool {
-        let record = key.own_url().and_then(|url| self.tenants.urls.get(url));
-        record.is_some_and(|record| record.apart_until.is_none())
-    }
-
     /// Returns whether the flow is that of one URL, and its path class may have filled the workers that they share.
     pub(super) fn are_workers_taken(&self, key: &FlowKey, now: Duration) -> bool {
         let class = self.tenants.classes.get(key.class());
         key.own_url().is_some()
             && class.is_some_and(|class| now < class.busy_until)
             && !bugs::on(Bug::BusyTenantTakenForDown)
-    }
-
-    /// Returns the index of the first attempt in a class's queue whose URL has not failed, if there is one.
-    pub(super) fn first_without_failure(&self, flow: &Flow) -> Option<usize> {
-        if bugs::on(Bug::FailingUrlsTakeAllProbes) {
-            return None;
-        }
-
-        let has_failed = |url| {
-            self.tenants
-                .urls
-                .get(url)
-                .is_some_and(UrlRecord::has_failed)
-        };
-        let mut candidates = flow.queue.iter().take(PROBE_CANDIDATES_MAX);
-        candidates.position(|attempt| !attempt.url.is_some_and(has_failed))
     }
 
     /// Returns whether a new attempt joins the flow of its URL.
@@ -274,64 +223,6 @@ impl Flows {
             })
         };
         now < until || (is_in_trouble() && !bugs::on(Bug::TroubledUrlRejoinsClass))
-    }
-
-    fn is_class_throttled(&self, key: &FlowKey, now: Duration) -> bool {
-        let scope = self.gates.scopes.get(&key.class());
-        scope.is_some_and(|scope| scope.controller.throttle.allowance(now).is_some())
-    }
-
-    /// Returns whether a throttle would hold an attempt of the flow if it joined its class.
-    fn is_class_held(&self, key: &FlowKey, now: Duration) -> bool {
-        let gates = self
-            .gates
-            .controller_gates(&key.for_class(), &self.limits, now);
-        gates
-            .iter()
-            .any(|gate| gate.id.kind == GateKind::Throttle && gate.admission != Admission::Now)
-    }
-
-    fn is_class_failing(&self, key: &FlowKey, now: Duration) -> bool {
-        let (Some(scope), Some(class)) = (
-            self.gates.scopes.get(&key.class()),
-            self.tenants.classes.get(key.class()),
-        ) else {
-            return false;
-        };
-
-        // The failure rate outlasts the trouble if no further first attempts come.
-        let failures = scope.controller.breaker.failures_in_a_row();
-        let is_in_trouble = failures > 0 || scope.controller.throttle.allowance(now).is_some();
-        failures >= CLASS_FAILURES_MIN || (is_in_trouble && class.mostly_fails())
-    }
-
-    /// Returns whether a healthy or untried URL may send an attempt past its failing class. The whole receiver may be
-    /// down, so each URL sends one at a time, and none that its task cannot spare.
-    fn may_try_outside_class(&self, key: &FlowKey, now: Duration) -> bool {
-        let has_attempts_left = matches!(key.kind, AttemptKind::First | AttemptKind::Retry);
-        if !has_attempts_left || bugs::on(Bug::HealthyUrlStaysInClass) {
-            return false;
-        }
-
-        let Some(class) = self.tenants.classes.get(key.class()) else {
-            return false;
-        };
-        let is_failing = self.is_class_failing(key, now);
-        let is_held_for_few = class.culprits.are_few_but_some() && self.is_class_held(key, now);
-        if !is_failing && !is_held_for_few {
-            return false;
-        }
-
-        let may_be_healthy = match self.tenants.urls.get(key.path()) {
-            Some(record) if is_failing && !record.is_untried() => record.is_healthy(now),
-            Some(record) if record.last_failure.is_some() => false,
-            _ => class.admits_untried_url(now),
-        };
-
-        let scope = self.gates.scopes.get(&key.path());
-        may_be_healthy
-            && scope.is_none_or(|scope| scope.in_flight == 0)
-            && !self.flows.contains_key(&key.hash)
     }
 
     /// Returns whether the flow's URL is among the few that may be apart because they dominate their class.

@@ -21,7 +21,7 @@ use crate::model::Fence;
 use crate::raft::TargetHealth;
 
 const NOW: (Time, Duration) = (Time(1_000_000), Duration::from_secs(100));
-const SUCCESS: TargetFeedback = TargetFeedback {
+pub(super) const SUCCESS: TargetFeedback = TargetFeedback {
     health: TargetHealth {
         succeeded: Some(true),
         has_capacity: Some(true),
@@ -48,7 +48,7 @@ const FAILURE: TargetFeedback = TargetFeedback {
     connection: ConnectionAge::Unknown,
 };
 
-fn reference(seq: u64) -> AttemptRef {
+pub(super) fn reference(seq: u64) -> AttemptRef {
     AttemptRef {
         bytes: 100,
         offloadable: seq.is_multiple_of(2),
@@ -73,7 +73,7 @@ fn set_paused(flows: &mut Flows, apps: &BTreeSet<App>) -> Vec<AttemptRef> {
         .collect()
 }
 
-fn flows(per_target: usize, total: usize, queue_max: usize) -> Flows {
+pub(super) fn flows(per_target: usize, total: usize, queue_max: usize) -> Flows {
     Flows::new(FlowLimits {
         per_target,
         total,

@@ -1,5 +1,6 @@
 //! When a URL is set apart from its path class, and when it returns.
 
+use super::gates::TIMED_OUT;
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -69,6 +70,21 @@ impl Node {
         self.flows
             .release_permit(&key, permit, result, (NOW.0, self.now));
         key.own_url().is_some()
+    }
+
+    /// Starts a delivery in the flow of the class, even if its URL stands out.
+    fn start_in_class(&mut self, tenant: u64) -> DeliveryPermit {
+        let key = url(tenant);
+        let attempt = AttemptRef {
+            url: key.own_url(),
+            ..reference(tenant)
+        };
+        self.flows.issue_permit(&key.for_class(), attempt, self.now)
+    }
+
+    fn end_in_class(&mut self, permit: DeliveryPermit, result: TargetFeedback) {
+        let (class, now) = (url(0).for_class(), (NOW.0, self.now));
+        self.flows.release_permit(&class, permit, result, now);
     }
 
     /// Lets this many URLs fall due, which are each used only once.
@@ -263,6 +279,50 @@ fn url_that_has_never_succeeded_is_hopeless_after_five_failures_in_a_second_besi
     assert!(!is_hopeless(4, 1_000, 7));
     assert!(!is_hopeless(5, 999, 7));
     assert!(!is_hopeless(5, 1_000, 8));
+}
+
+#[test]
+fn hopeless_url_takes_its_run_of_failures_along() {
+    let mut node = Node::new();
+    for _ in 0..5 {
+        node.deliver(1, FAILURE);
+    }
+
+    node.now += SECOND;
+    assert!(node.is_next_apart(1));
+    let scope = &node.flows.gates.scopes[&url(1).path()];
+    assert_eq!(scope.controller.breaker.failures_in_a_row(), 5);
+}
+
+#[test]
+fn untried_url_passes_a_throttle_that_is_due_to_at_most_eight_others() {
+    let passes = |hanging_urls: u64| {
+        let mut node = Node::new();
+        for index in 0..24 {
+            node.deliver(index % hanging_urls, SUCCESS);
+        }
+        node.now += 30 * SECOND;
+
+        let hanging = |count: u64| (0..count).map(move |index| index % hanging_urls);
+        let permits = Vec::from_iter(hanging(24).map(|tenant| node.start_in_class(tenant)));
+        node.now += TIMED_OUT.took;
+        for permit in permits {
+            node.end_in_class(permit, TIMED_OUT);
+        }
+
+        // The class no longer counts as failing, but its limit is reached.
+        for tenant in 2_000..2_030 {
+            let permit = node.start_in_class(tenant);
+            node.end_in_class(permit, SUCCESS);
+        }
+        for tenant in hanging(64) {
+            node.start_in_class(tenant);
+        }
+        node.is_next_apart(100)
+    };
+
+    assert!(passes(8));
+    assert!(!passes(9));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests of the concurrency limit that a path gets when its requests time out.
 
 use super::super::controller::Allowance;
-use super::gates::TIMED_OUT;
+use super::gates::{THROTTLED, TIMED_OUT};
 use super::*;
 
 /// A latency that shows a long queue, since the timeout is ten seconds.
@@ -275,4 +275,31 @@ fn inherited_long_jobs_start_although_other_tasks_of_their_path_fail() {
         assert!(flows.push(&key("shop", "t"), reference(100 + second)));
     }
     assert_eq!(jobs, 8);
+}
+
+#[test]
+fn limit_for_paths_that_hang_spares_one_that_is_only_turned_away() {
+    let is_held_after = |feedback: TargetFeedback| {
+        let path = |class| FlowKey::new("a".into(), ("t".into(), class), None, AttemptKind::First);
+        let mut flows = flows(1_000, 1_000, 1_000);
+        flows.limits.breaker.percent = 0;
+
+        let mut deliver = |classes: Vec<u64>, feedback, now| {
+            for class in classes {
+                let permit = flows.issue_permit(&path(class), reference(class), NOW.1);
+                flows.release_permit(&path(class), permit, feedback, (NOW.0, now));
+            }
+        };
+        let now = NOW.1 + TIMED_OUT.took;
+        deliver((0..=5).collect(), SUCCESS, NOW.1);
+        deliver((1..=5).cycle().take(40).collect(), TIMED_OUT, now);
+        deliver(vec![0; 8], feedback, now);
+
+        let shared = path(0).sender();
+        let gates = flows.gates.controller_gates(&path(0), &flows.limits, now);
+        gates.iter().any(|gate| gate.id.is_throttle_of(shared))
+    };
+
+    assert!(is_held_after(TIMED_OUT));
+    assert!(!is_held_after(THROTTLED));
 }

@@ -2,6 +2,7 @@
 
 mod cuts;
 mod growth;
+mod judgement;
 mod lead;
 mod newcomer;
 mod passes;

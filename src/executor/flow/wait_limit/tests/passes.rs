@@ -1,6 +1,13 @@
 //! Which tasks of a key are exempt from the limit of its path.
 
+use std::sync::Arc;
+
 use super::*;
+use crate::executor::flow::key::GateKind;
+use crate::executor::flow::tests::{SUCCESS, flows, reference};
+use crate::executor::flow::{AttemptKind, FlowKey, FlowState};
+use crate::model::{Endpoint, Time};
+use crate::state::ActiveEndpoint;
 
 /// More deliveries than [`Path::limited`] allows.
 const FULL: usize = 9;
@@ -175,4 +182,38 @@ fn key_has_slowed_if_it_takes_500_milliseconds_longer_than_before_the_sign_of_a_
     assert!(!has_slowed(750, Queue::Suspected, false));
     assert!(!has_slowed(751, Queue::Unseen, false));
     assert!(!has_slowed(751, Queue::Suspected, true));
+}
+
+#[test]
+fn key_leaves_the_line_as_soon_as_a_success_makes_it_exempt() {
+    let endpoint = Arc::new(ActiveEndpoint::new("api", 1, Endpoint::default()));
+    let key = |name| {
+        let endpoint = Some((endpoint.clone(), Some(name)));
+        FlowKey::new("shop".into(), ("t".into(), 0), endpoint, AttemptKind::First)
+    };
+    let (mailing, orders) = (key("mailing"), key("orders"));
+
+    // While the latency rises, a key is not exempt until it has had a quick success.
+    let mut path = Path::limited();
+    let now = millis(path.now);
+    path.limit.rising_until = now + TIMEOUT;
+
+    let mut flows = flows(64, 1_024, 1_024);
+    flows.gates.last_result_at = (Time(0), now);
+    for seq in 0..20 {
+        flows.issue_permit(&mailing, reference(seq), now);
+    }
+    let first_order = flows.issue_permit(&orders, reference(20), now);
+    let scope = flows.gates.scopes.get_mut(&orders.path()).unwrap();
+    scope.wait_limit = Some(Box::new(path.limit));
+
+    assert!(flows.push(&mailing, reference(21)));
+    assert!(flows.push(&orders, reference(22)));
+    assert!(flows.dequeue(now).is_none());
+    let state = flows.flows[&orders.hash].state;
+    assert!(matches!(state, FlowState::Waiting(gate) if gate.kind == GateKind::Wait));
+
+    flows.release_permit(&orders, first_order, SUCCESS, (Time(0), now));
+    let started = flows.dequeue(now).map(|(_, attempt, _)| attempt.id.0.0);
+    assert_eq!(started, Some(22));
 }
