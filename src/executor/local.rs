@@ -4,7 +4,6 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
 
 use super::context::ExecutorContext;
 use super::delivery::{DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind, RouteError};
@@ -38,9 +37,12 @@ enum UnusableTarget {
     Queue,
 }
 
+/// What a node's try to reach the receiver ends with.
+type TryResult = Result<DeliveryResult, RouteError>;
+
 /// A delivery in flight.
-struct InFlightDelivery<'a> {
-    future: BoxFuture<'a, Result<DeliveryResult, RouteError>>,
+struct InFlightDelivery<F> {
+    future: F,
     timeout: Span,
     #[cfg(feature = "otlp")]
     span: Option<AttemptSpan>,
@@ -163,7 +165,7 @@ impl ExecutorContext {
         prepared: PreparedAttempt,
         started: Time,
         connect_timeout: Option<Duration>,
-    ) -> Result<InFlightDelivery<'_>, UnusableTarget> {
+    ) -> Result<InFlightDelivery<impl Future<Output = TryResult> + Send + '_>, UnusableTarget> {
         let dispatch = prepared.dispatch;
         let spec = prepared.spec?;
         #[cfg(feature = "otlp")]
@@ -196,8 +198,11 @@ impl ExecutorContext {
                     timeout,
                 };
                 match connect_timeout {
-                    Some(limit) => self.delivery.deliver_or_give_up(request, limit),
-                    None => self.delivery.deliver(request).map(Ok).boxed(),
+                    Some(limit) => self
+                        .delivery
+                        .deliver_or_give_up(request, limit)
+                        .left_future(),
+                    None => self.delivery.deliver(request).map(Ok).right_future(),
                 }
             }
             Target::Handler(handled) => {
@@ -215,6 +220,7 @@ impl ExecutorContext {
                     .call(handled, attempt)
                     .map(Ok)
                     .boxed()
+                    .left_future()
             }
             // This should not happen: tasks in a queue are leased by workers, and are never handed
             // to the executor.
