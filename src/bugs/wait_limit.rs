@@ -101,6 +101,12 @@ macro_rules! with_wait_limit_bugs {
         HangingKeyShowsQueue = "hanging-key-shows-queue",
         /// Seeded bug: a node keeps to another's limit although its own requests do not wait.
         FollowerHeldToWeakestReceiver = "follower-held-to-weakest-receiver",
+        /// Seeded bug: a node with a limit for a long queue gets no help from idle nodes.
+        LimitedBacklogStaysOnNode = "limited-backlog-stays-on-node",
+        /// Seeded bug: a node that helps with a limited backlog uses all of its slots for that.
+        HelperFillsReceiversQueue = "helper-fills-receivers-queue",
+        /// Seeded bug: a node keeps offering large parts of a backlog to nodes that reject them.
+        FullNodesOfferedWholeBacklog = "full-nodes-offered-whole-backlog",
         /// Seeded bug: slow jobs are cut for results that met a queue long ago.
         PastQueueCutsSlowJobs = "past-queue-cuts-slow-jobs",
         /// Seeded bug: a cut counts as useless although it has ended the timeouts.

@@ -328,7 +328,7 @@ impl ExecutorContext {
                 return;
             }
             core.outbound.next_offload_at = monotonic + OFFLOAD_INTERVAL;
-            let oldest = core.flows.oldest_queued(monotonic);
+            let oldest = core.flows.oldest_offloadable(monotonic);
             is_late = oldest.is_some_and(|at| wall.since(at).std() >= OFFLOAD_AFTER);
             if core.load() < threshold && !is_late {
                 return;
@@ -346,7 +346,7 @@ impl ExecutorContext {
             let PlacementChoice::Remote(node) = choice else {
                 break;
             };
-            let Some((key, reference)) = core.dequeue_for_offload(&mut candidates) else {
+            let Some((key, reference)) = core.dequeue_for_offload(&mut candidates, node) else {
                 break;
             };
             // Add the attempt to the chosen node's load right away, so that it is taken into

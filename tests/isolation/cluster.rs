@@ -3,6 +3,7 @@
 //! The nodes share one copy of the state, and an event is committed after a fixed delay. Raft, disks
 //! and the network between nodes are left to `tests/simulate`.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ pub struct TaskReport {
     pub due: u64,
     pub stage: Stage,
     pub requests: Vec<Request>,
+    /// How often its node has asked another to deliver it.
+    pub offers: u64,
 }
 
 impl TaskReport {
@@ -83,7 +86,11 @@ impl Clock for SimulatedClock {
     }
 }
 
+/// How often each task has been sent to another node.
+type Offers = Arc<Mutex<BTreeMap<Seq, u64>>>;
+
 struct Peers {
+    offers: Offers,
     executors: Weak<Vec<Executor>>,
     /// The node that uses this value.
     node: NodeId,
@@ -126,6 +133,8 @@ impl RemoteNodes for Peers {
         node: NodeId,
         attempt: RemoteAttempt,
     ) -> BoxFuture<'static, RemoteResult> {
+        *self.offers.lock().unwrap().entry(attempt.seq).or_default() += 1;
+
         let executor = self.executors.upgrade().unwrap()[node as usize - 1].clone();
         Box::pin(async move {
             match executor.remote_attempt(attempt).await {
@@ -144,6 +153,7 @@ struct Cluster {
     executors: Arc<Vec<Executor>>,
     outcomes: mpsc::Receiver<LogEvent>,
     receivers: Arc<Receivers>,
+    offers: Offers,
 }
 
 impl Cluster {
@@ -171,8 +181,10 @@ impl Cluster {
         let executors = Arc::new(Vec::from_iter(
             (1..=workload.nodes + spare_nodes).map(start_executor),
         ));
+        let offers = Offers::default();
         for (executor, node) in executors.iter().zip(1..) {
             executor.set_remote_nodes(Arc::new(Peers {
+                offers: offers.clone(),
                 executors: Arc::downgrade(&executors),
                 node,
             }));
@@ -186,6 +198,7 @@ impl Cluster {
             executors,
             outcomes,
             receivers,
+            offers,
         };
         for node in 1..=workload.nodes {
             let shards = (0..SHARDS_DEFAULT).map(Shard).skip(node as usize - 1);
@@ -268,11 +281,13 @@ impl Cluster {
 
     fn report(&self, index: usize, stream: &Stream) -> Vec<TaskReport> {
         let state = self.state.lock().unwrap();
+        let offers = self.offers.lock().unwrap();
         let report = |task| {
-            let stored = state.task(&key(index, stream, task)).unwrap();
+            let stored = state.task(&key(index, stream, task)).unwrap().unwrap();
             TaskReport {
                 due: stream.due(task),
-                stage: stored.unwrap().stage,
+                stage: stored.stage,
+                offers: offers.get(&stored.seq).copied().unwrap_or(0),
                 requests: self.receivers.requests(index, task),
             }
         };

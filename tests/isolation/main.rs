@@ -23,6 +23,7 @@ mod long_jobs;
 mod long_queue;
 mod miscounted_places;
 mod neighbours;
+mod offloading;
 mod ordered_keys;
 mod own_limits;
 mod protection;
@@ -1424,6 +1425,21 @@ fn batch_with_workers_of_its_own_is_on_time_beside_a_long_queue() {
 #[test]
 fn node_outgrows_the_limit_for_the_long_queue_at_a_weaker_sidecar() {
     check_seeds(1, long_queue::check_unequal_sidecars);
+}
+
+#[test]
+fn idle_nodes_help_one_whose_sidecar_has_a_long_queue() {
+    check_seeds(2, offloading::check_idle_nodes_help);
+}
+
+#[test]
+fn node_without_shards_does_not_fill_a_long_queue() {
+    check_seeds(2, offloading::check_spare_node);
+}
+
+#[test]
+fn busy_nodes_offer_each_other_few_attempts() {
+    check_seeds(2, offloading::check_busy_nodes);
 }
 
 #[test]

@@ -330,6 +330,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::NewcomerOnTimeIsHeld
         | Bug::QuickNewcomerIsHeld
         | Bug::FollowerHeldToWeakestReceiver
+        | Bug::LimitedBacklogStaysOnNode
+        | Bug::HelperFillsReceiversQueue
+        | Bug::FullNodesOfferedWholeBacklog
         | Bug::PastQueueCutsSlowJobs
         | Bug::CutThatEndsTimeoutsIsUndone
         | Bug::PassesHideEffectOfCut

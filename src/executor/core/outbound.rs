@@ -9,7 +9,7 @@ use super::attempt_table::AttemptPhase;
 use super::placement::{PlacementChoice, PlacementContext};
 use super::{AttemptRef, Core, FlowKey};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::{App, FlowHash};
+use crate::executor::flow::{App, OffloadCandidate};
 use crate::model::{NodeId, Placement, Time};
 use crate::raft::{LiveNode, LiveNodes, random_below};
 
@@ -89,9 +89,13 @@ impl OutboundAttempts {
         count as f64 / MAX_REMOTE_PER_NODE as f64
     }
 
+    fn held_by(&self, node: NodeId, app: &App) -> usize {
+        self.by_app.get(&(node, app.clone())).copied().unwrap_or(0)
+    }
+
     /// Returns whether `app` holds less on `node` than `share` times the room that is still free.
     pub fn is_below_share(&self, node: NodeId, app: &App, share: f64) -> bool {
-        let held = self.by_app.get(&(node, app.clone())).copied().unwrap_or(0);
+        let held = self.held_by(node, app);
         let free = (1.0 - self.utilisation(node)) * MAX_REMOTE_PER_NODE as f64;
         (held as f64) < share * free || bugs::on(Bug::PeersNotShared)
     }
@@ -187,13 +191,15 @@ impl Core {
         }
     }
 
-    /// Dequeues the oldest attempt that may run on another node. If that frees capacity for
+    /// Dequeues the oldest attempt that may run on `node`. If that frees capacity for
     /// attempts that were dropped from memory, schedules their reload.
     pub fn dequeue_for_offload(
         &mut self,
-        candidates: &mut Vec<FlowHash>,
+        candidates: &mut Vec<OffloadCandidate>,
+        node: NodeId,
     ) -> Option<(Arc<FlowKey>, AttemptRef)> {
-        let (key, reference) = self.flows.dequeue_for_offload(candidates)?;
+        let held = |app: &App| self.outbound.held_by(node, app);
+        let (key, reference) = self.flows.dequeue_for_offload(candidates, held)?;
         self.prepared.take(reference.id);
         if let Some(position) = self.flows.unspill(&key) {
             self.mark_missing(position);
@@ -203,7 +209,7 @@ impl Core {
 
     fn requeue(&mut self, key: &FlowKey, reference: AttemptRef) {
         self.attempts.set_phase(reference.id, AttemptPhase::Queued);
-        if !self.flows.push(key, reference) {
+        if !self.flows.take_back_offer(key, reference) {
             self.attempts.remove(reference.id);
         }
     }

@@ -33,6 +33,7 @@ mod handover_gates;
 mod holds;
 mod key;
 mod listen_queue;
+mod offload;
 mod ordered_keys;
 mod overflow;
 mod permit;
@@ -65,6 +66,7 @@ use crate::model::{Seq, Time};
 use controller::Throttle;
 use gates::Gates;
 use key::GateId;
+use offload::Offers;
 use tenants::Tenants;
 use url_rounds::UrlRounds;
 
@@ -72,6 +74,7 @@ pub(super) use attempt_ref::AttemptRef;
 pub use controller::{BreakerSettings, BreakerState};
 pub use gates::reachable_concurrency;
 pub(super) use key::{AttemptKind, FlowHash, FlowKey, ScopeId};
+pub(super) use offload::OffloadCandidate;
 pub(super) use permit::DeliveryPermit;
 pub use status::TargetView;
 pub(super) use target_feedback::TargetFeedback;
@@ -119,6 +122,7 @@ struct Flow {
     awaits_handover_since: Option<Duration>,
     /// Its place in a line that is not in the order of arrival. The earliest goes first.
     rank: Duration,
+    offers: Offers,
     /// A lower bound on the deadlines in the queue.
     first_deadline: Option<Time>,
     /// Attempts that do not fit into this queue are dropped from memory and reloaded later. This is
@@ -217,6 +221,7 @@ impl Flows {
                 is_backlog: false,
                 awaits_handover_since: None,
                 rank: Duration::ZERO,
+                offers: Offers::UNLIMITED,
                 first_deadline: None,
                 spilled: None,
             }

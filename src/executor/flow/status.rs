@@ -1,4 +1,4 @@
-//! Looks across all flows: for the API, for expired attempts, and for attempts to offload.
+//! Looks across all flows: for the API, and for expired attempts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,14 +6,11 @@ use std::time::Duration;
 
 use super::controller::{Admission, Allowance, BreakerState};
 use super::gates::Scope;
-use super::key::{FlowHash, ScopeId};
-use super::{AttemptRef, DeliveryPermit, Flow, FlowKey, Flows};
+use super::key::ScopeId;
+use super::{AttemptRef, DeliveryPermit, FlowKey, Flows};
 use crate::model::{Time, Wait};
 use crate::raft::TargetProblem;
 
-/// How many entries from the head of a queue are searched for an attempt that may run on another
-/// node.
-const OFFLOAD_SCAN_DEPTH: usize = 64;
 /// A scope is abandoned only after this long without a delivery.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 
@@ -181,70 +178,6 @@ impl Flows {
 
     pub fn may_hang(&self, key: &FlowKey) -> bool {
         self.gates.is_suspect(key)
-    }
-
-    /// Returns whether only this node's capacity holds a flow back.
-    fn waits_for_capacity(&self, key: &FlowKey, now: Duration) -> bool {
-        key.limited_endpoint.is_none()
-            && !self.is_paused(key)
-            && !self.gates.is_suspect(key)
-            && !self.is_slow_to_accept(key, now)
-            && self.gates.wait_limit(key, now).is_none()
-            && self
-                .gates
-                .controller_gates(key, &self.limits, now)
-                .is_empty()
-    }
-
-    /// Returns whether a less busy node should take over. The node of a retry is chosen by turns.
-    pub fn may_offload(&self, key: &FlowKey, now: Duration) -> bool {
-        !key.kind.is_retry() && self.waits_for_capacity(key, now)
-    }
-
-    /// Returns the flows that another node could help, each with the time since when its first
-    /// attempt has been queued.
-    fn offloadable(&self, now: Duration) -> impl Iterator<Item = (Time, &Flow)> {
-        let flows = self.flows.values();
-        let flows = flows.filter(move |flow| self.waits_for_capacity(&flow.key, now));
-        flows.filter_map(|flow| Some((flow.queue.front()?.released_at, flow)))
-    }
-
-    /// Returns since when the longest-waiting attempt that another node could help has been queued.
-    pub fn oldest_queued(&self, now: Duration) -> Option<Time> {
-        self.offloadable(now).map(|(since, _)| since).min()
-    }
-
-    /// Returns the flows to offload from, the longest-waiting one last.
-    pub fn offload_candidates(&self, now: Duration) -> Vec<FlowHash> {
-        let flows = self
-            .offloadable(now)
-            .filter(|(_, flow)| !flow.key.kind.is_retry());
-        let mut flows: Vec<_> = flows.map(|(since, flow)| (since, flow.key.hash)).collect();
-        flows.sort_unstable();
-        flows.into_iter().rev().map(|(_, hash)| hash).collect()
-    }
-
-    /// Dequeues an attempt to send to another node, without taking a local permit. Removes the
-    /// `candidates` that have none.
-    pub fn dequeue_for_offload(
-        &mut self,
-        candidates: &mut Vec<FlowHash>,
-    ) -> Option<(Arc<FlowKey>, AttemptRef)> {
-        loop {
-            let hash = *candidates.last()?;
-            let found = self.flows.get_mut(&hash).and_then(|flow| {
-                let mut front = flow.queue.iter().take(OFFLOAD_SCAN_DEPTH);
-                let index = front.position(|reference| reference.offloadable)?;
-                Some((flow.key.clone(), flow.queue.remove(index)?))
-            });
-            match found {
-                Some((key, reference)) => {
-                    self.count_dequeued(&key.app, 1);
-                    return Some((key, reference));
-                }
-                None => drop(candidates.pop()),
-            }
-        }
     }
 
     /// Dequeues the attempts that must fail without a delivery: those past `expires_at`, and those

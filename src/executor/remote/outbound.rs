@@ -172,8 +172,15 @@ impl ExecutorContext {
         };
 
         let mut core = self.lock();
-        core.outbound
-            .avoid(node, kind, monotonic + AVOID_AFTER_REJECTION);
+        let until = monotonic + AVOID_AFTER_REJECTION;
+        let concerns_only_flow = kind == Delegation::Offload
+            && core
+                .flows
+                .pause_offers_if_limited(&prepared.key, until, monotonic);
+        if !concerns_only_flow {
+            core.outbound.avoid(node, kind, until);
+        }
+
         if retry_at.is_some() {
             // Remember here that the attempt had to wait for a node. The node that finally executes
             // it cannot report that, because it measures only from when it accepts the attempt.

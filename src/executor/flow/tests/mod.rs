@@ -195,7 +195,7 @@ paused.insert(key.app.clone())
                 }
                 7 => {
                     let mut candidates = flows.offload_candidates(steady);
-                    if let Some((_, offloaded)) = flows.dequeue_for_offload(&mut candidates) {
+                    if let Some((_, offloaded)) = flows.dequeue_for_offload(&mut candidates, |_| 0) {
                         prop_assert!(offloaded.offloadable && queued.remove(&offloaded.id.0.0));
                     }
                 }

@@ -12,9 +12,10 @@ fn offloads_oldest_offloadable_attempts() {
     assert_eq!(seqs(&one), [1]);
     assert!(flows.push(&cold, reference(6)));
     let mut candidates = flows.offload_candidates(NOW.1);
-    let offloaded: Vec<u64> = std::iter::from_fn(|| flows.dequeue_for_offload(&mut candidates))
-        .map(|(_, reference)| reference.id.0.0)
-        .collect();
+    let offloaded: Vec<u64> =
+        std::iter::from_fn(|| flows.dequeue_for_offload(&mut candidates, |_| 0))
+            .map(|(_, reference)| reference.id.0.0)
+            .collect();
     assert_eq!(
         offloaded,
         [2, 4, 6],
@@ -28,6 +29,83 @@ fn offloads_oldest_offloadable_attempts() {
     );
     flows.release_permit(&one[0].0, one[0].2, SUCCESS, NOW);
     assert_eq!(seqs(&dequeue_all(&mut flows)), [3]);
+}
+
+#[test]
+fn flow_offers_one_attempt_after_a_rejection_and_then_twice_as_many_in_each_round() {
+    let mut flows = flows(1, 100, 1_000);
+    let (rejected, other) = (key("a", "t"), key("b", "u"));
+    for seq in (2..=40).step_by(2) {
+        assert!(flows.push(&rejected, reference(seq)));
+    }
+    assert!(flows.push(&other, reference(100)));
+
+    let mut candidates = flows.offload_candidates(NOW.1);
+    let (_, offer) = flows.dequeue_for_offload(&mut candidates, |_| 0).unwrap();
+    assert!(flows.take_back_offer(&rejected, offer));
+    check_invariants(&flows);
+
+    let mut round = || {
+        let mut candidates = flows.offload_candidates(NOW.1);
+        let offers = std::iter::from_fn(|| flows.dequeue_for_offload(&mut candidates, |_| 0));
+        Vec::from_iter(offers.map(|(_, offer)| offer.id.0.0))
+    };
+    assert_eq!(round(), [2, 100]);
+    assert_eq!(round(), [4, 6]);
+    assert_eq!(round(), [8, 10, 12, 14]);
+}
+
+/// Returns a path that timeouts have limited, with a backlog that had waited for this long at its last result.
+fn limited_backlog(waited_ms: u64) -> (Flows, FlowKey) {
+    let (mut flows, key) = (flows(64, 1_000, 1_000), key("a", "t"));
+    flows.limits.breaker.percent = 0;
+
+    let wall = Time(100 + waited_ms);
+    let queued = TargetFeedback {
+        took: Duration::from_secs(6),
+        ..SUCCESS
+    };
+    for (count, feedback) in [(1, SUCCESS), (24, gates::TIMED_OUT), (1, queued)] {
+        let start = |seq| flows.issue_permit(&key, reference(seq), NOW.1);
+        for permit in Vec::from_iter((0..count).map(start)) {
+            flows.release_permit(&key, permit, feedback, (wall, NOW.1));
+        }
+    }
+
+    for seq in (100..300).step_by(2) {
+        assert!(flows.push(&key, reference(seq)));
+    }
+    (flows, key)
+}
+
+#[test]
+fn limited_backlog_is_offered_after_30_seconds_up_to_its_limit() {
+    let (flows, _) = limited_backlog(29_999);
+    assert!(flows.offload_candidates(NOW.1).is_empty());
+
+    let (mut flows, _) = limited_backlog(30_000);
+    let limit = flows.target_views(NOW.1)[0].concurrency_limit;
+    let mut is_offered = |held: usize| {
+        let mut candidates = flows.offload_candidates(NOW.1);
+        let offer = flows.dequeue_for_offload(&mut candidates, |_| held);
+        offer.is_some()
+    };
+    assert!(is_offered(limit - 1));
+    assert!(!is_offered(limit));
+}
+
+#[test]
+fn rejection_pauses_the_offers_of_a_limited_backlog_only() {
+    let (mut flows, limited) = limited_backlog(30_000);
+    let healthy = key("a", "u");
+    assert!(flows.push(&healthy, reference(400)));
+
+    let until = NOW.1 + Duration::from_millis(200);
+    assert!(flows.pause_offers_if_limited(&limited, until, NOW.1));
+    assert!(!flows.pause_offers_if_limited(&healthy, until, NOW.1));
+
+    assert_eq!(flows.offload_candidates(NOW.1).len(), 1);
+    assert_eq!(flows.offload_candidates(until).len(), 2);
 }
 
 #[test]
