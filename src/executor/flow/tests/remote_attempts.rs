@@ -55,59 +55,6 @@ fn flow_offers_one_attempt_after_a_rejection_and_then_twice_as_many_in_each_roun
     assert_eq!(round(), [8, 10, 12, 14]);
 }
 
-/// Returns a path that timeouts have limited, with a backlog that had waited for this long at its last result.
-fn limited_backlog(waited_ms: u64) -> (Flows, FlowKey) {
-    let (mut flows, key) = (flows(64, 1_000, 1_000), key("a", "t"));
-    flows.limits.breaker.percent = 0;
-
-    let wall = Time(100 + waited_ms);
-    let queued = TargetFeedback {
-        took: Duration::from_secs(6),
-        ..SUCCESS
-    };
-    for (count, feedback) in [(1, SUCCESS), (24, gates::TIMED_OUT), (1, queued)] {
-        let start = |seq| flows.issue_permit(&key, reference(seq), NOW.1);
-        for permit in Vec::from_iter((0..count).map(start)) {
-            flows.release_permit(&key, permit, feedback, (wall, NOW.1));
-        }
-    }
-
-    for seq in (100..300).step_by(2) {
-        assert!(flows.push(&key, reference(seq)));
-    }
-    (flows, key)
-}
-
-#[test]
-fn limited_backlog_is_offered_after_30_seconds_up_to_its_limit() {
-    let (flows, _) = limited_backlog(29_999);
-    assert!(flows.offload_candidates(NOW.1).is_empty());
-
-    let (mut flows, _) = limited_backlog(30_000);
-    let limit = flows.target_views(NOW.1)[0].concurrency_limit;
-    let mut is_offered = |held: usize| {
-        let mut candidates = flows.offload_candidates(NOW.1);
-        let offer = flows.dequeue_for_offload(&mut candidates, |_| held);
-        offer.is_some()
-    };
-    assert!(is_offered(limit - 1));
-    assert!(!is_offered(limit));
-}
-
-#[test]
-fn rejection_pauses_the_offers_of_a_limited_backlog_only() {
-    let (mut flows, limited) = limited_backlog(30_000);
-    let healthy = key("a", "u");
-    assert!(flows.push(&healthy, reference(400)));
-
-    let until = NOW.1 + Duration::from_millis(200);
-    assert!(flows.pause_offers_if_limited(&limited, until, NOW.1));
-    assert!(!flows.pause_offers_if_limited(&healthy, until, NOW.1));
-
-    assert_eq!(flows.offload_candidates(NOW.1).len(), 1);
-    assert_eq!(flows.offload_candidates(until).len(), 2);
-}
-
 #[test]
 fn outbound_attempt_counts_only_against_target() {
     let mut flows = flows(2, 2, 1_000);

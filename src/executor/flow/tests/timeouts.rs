@@ -303,3 +303,52 @@ fn limit_for_paths_that_hang_spares_one_that_is_only_turned_away() {
     assert!(is_held_after(TIMED_OUT));
     assert!(!is_held_after(THROTTLED));
 }
+
+/// Returns a limited path with a backlog that had waited for this long at its last result.
+fn with_backlog(waited_ms: u64) -> Path {
+    let mut path = Path::after_timeouts(MILLISECOND);
+    path.limit_after_success();
+
+    for seq in (100..300).step_by(2) {
+        let attempt = AttemptRef {
+            released_at: Time(NOW.0.0 - waited_ms),
+            ..reference(seq)
+        };
+        assert!(path.flows.push(&path.key, attempt));
+    }
+    path
+}
+
+#[test]
+fn limited_backlog_is_offered_to_other_nodes_after_30_seconds_up_to_its_limit() {
+    let path = with_backlog(29_999);
+    assert!(path.flows.offload_candidates(path.now).is_empty());
+
+    let mut path = with_backlog(30_000);
+    let limit = path.flows.target_views(path.now)[0].concurrency_limit;
+    let mut is_offered = |held: usize| {
+        let mut candidates = path.flows.offload_candidates(path.now);
+        let offer = path.flows.dequeue_for_offload(&mut candidates, |_| held);
+        offer.is_some()
+    };
+    assert!(is_offered(limit - 1));
+    assert!(!is_offered(limit));
+}
+
+#[test]
+fn rejection_pauses_the_offers_of_a_limited_backlog_only() {
+    let Path {
+        mut flows,
+        key: limited,
+        now,
+    } = with_backlog(30_000);
+    let healthy = key("a", "u");
+    assert!(flows.push(&healthy, reference(400)));
+
+    let until = now + 200 * MILLISECOND;
+    assert!(flows.pause_offers_if_limited(&limited, until, now));
+    assert!(!flows.pause_offers_if_limited(&healthy, until, now));
+
+    assert_eq!(flows.offload_candidates(now).len(), 1);
+    assert_eq!(flows.offload_candidates(until).len(), 2);
+}
