@@ -41,8 +41,11 @@ impl ExecutorContext {
             self.run_attempt(prepared, &mut slot).await;
             next = slot.pass_on();
 
-            // An attempt that has been cancelled meanwhile ends without an await.
-            tokio::task::coop::consume_budget().await;
+            // Handle the other responses that have arrived first, so that their successors are sent together.
+            // Otherwise each request wakes the receiver and another of this node's threads.
+            if next.is_some() {
+                tokio::task::yield_now().await;
+            }
         }
     }
 

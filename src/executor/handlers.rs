@@ -312,6 +312,10 @@ impl Handlers {
         Arc::new(self.0.keys().cloned().collect())
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn contains(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }

@@ -61,8 +61,8 @@ impl AttemptSlot {
     pub fn pass_on(mut self) -> Option<PlacedAttempt> {
         let mut successor = None;
         self.release(&mut |context, (prepared, mut slot)| {
-            // A handler may never yield, so a series of them would keep other tasks off this thread.
-            if successor.is_none() && prepared.handler().is_none() {
+            // The caller yields first. If a handler then blocked its thread, no other could take it over.
+            if successor.is_none() && context.settings.handlers.is_empty() {
                 slot.polled = true;
                 successor = Some((prepared, slot));
             } else {
