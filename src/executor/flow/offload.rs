@@ -66,16 +66,21 @@ impl Flows {
             && controller_gates().is_empty()
     }
 
-    /// Returns how many deliveries the flow's path may have in flight, if it is limited for a long queue or for the
-    /// timeouts in one.
-    fn queue_limit(&self, key: &FlowKey, now: Duration) -> Option<u32> {
+    /// Returns how many deliveries the flow's path may have in flight, if its throttle limits that.
+    fn throttle_limit(&self, key: &FlowKey, now: Duration) -> Option<u32> {
         let path = self.gates.scopes.get(&key.path())?;
-        let for_timeouts = match path.controller.throttle.allowance(now) {
-            Some(Allowance::InFlight(limit)) => Some(limit),
+        match path.controller.throttle.allowance(now)? {
+            Allowance::InFlight(limit) => Some(limit),
             _ => None,
-        };
+        }
+    }
 
-        let limits = [self.gates.wait_limit(key, now), for_timeouts];
+    /// Returns the lower of that and its limit for a long queue.
+    fn queue_limit(&self, key: &FlowKey, now: Duration) -> Option<u32> {
+        let limits = [
+            self.gates.wait_limit(key, now),
+            self.throttle_limit(key, now),
+        ];
         limits.into_iter().flatten().min()
     }
 
@@ -95,9 +100,7 @@ impl Flows {
         }
 
         let is_for_timeouts = |gate: &Gate| {
-            let path = self.gates.scopes.get(&key.path());
-            let allowance = path.and_then(|path| path.controller.throttle.allowance(now));
-            gate.id.is_throttle_of(key.path()) && matches!(allowance, Some(Allowance::InFlight(_)))
+            gate.id.is_throttle_of(key.path()) && self.throttle_limit(key, now).is_some()
         };
         let controller_gates = || self.gates.controller_gates(key, &self.limits, now);
         !self.must_stay(key, now) && controller_gates().iter().all(is_for_timeouts)
