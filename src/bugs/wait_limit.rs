@@ -89,6 +89,8 @@ macro_rules! with_wait_limit_bugs {
         NewcomerFloodsQueue = "newcomer-floods-queue",
         /// Seeded bug: a second backlog that has yet to exceed its slots is released although it has stalled the first.
         StreamOfTasksFloodsQueue = "stream-of-tasks-floods-queue",
+        /// Seeded bug: a second backlog that grows slowly is released before the first can show that it has stalled.
+        SlowStreamFloodsQueue = "slow-stream-floods-queue",
         /// Seeded bug: a second backlog stays held although it does not slow the first one down.
         NewcomerIsNeverReleased = "newcomer-is-never-released",
         /// Seeded bug: a batch that fits into the slots is held for as long as a second backlog.

@@ -1467,3 +1467,18 @@ fn stream_with_workers_of_its_own_is_on_time_beside_a_long_queue() {
 fn key_that_hangs_is_not_taken_for_a_long_queue() {
     replay_seeds(&[1_125, 5_776], neighbours::check_other_scopes);
 }
+
+#[test]
+fn trickle_of_slow_tasks_does_not_flood_a_long_queue() {
+    check_seeds(3, second_mailing::check_trickle_of_slow_tasks);
+}
+
+#[test]
+fn trickle_with_workers_of_its_own_is_on_time_beside_a_long_queue() {
+    check_seeds(3, second_mailing::check_trickle_with_workers_of_its_own);
+}
+
+#[test]
+fn keys_with_workers_of_their_own_are_on_time_beside_a_long_queue() {
+    check_seeds(3, second_mailing::check_keys_with_workers_of_their_own);
+}

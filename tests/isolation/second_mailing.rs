@@ -63,6 +63,31 @@ pub fn check_mailing_that_is_submitted_slowly(case: &mut Case) -> Verdict {
     require_no_flood(case, streams.into(), 1)
 }
 
+/// It is only a little more than the workers can serve, so that few of its tasks ever wait on the node at first.
+pub fn check_trickle_of_slow_tasks(case: &mut Case) -> Verdict {
+    let first = case.pick(&[100, 200, 300]);
+    let mut streams = mailings(case, first, 2 * SECOND);
+    streams[1].interval = case.pick(&[100, 150, 200]);
+    streams[1].period.end += 300 * streams[1].interval;
+    streams[1].batch = 1;
+
+    require_no_flood(case, streams.into(), 1)
+}
+
+/// The first mailing's jobs are quick enough for a node to keep watching whether this stream slows them down.
+pub fn check_trickle_with_workers_of_its_own(case: &mut Case) -> Verdict {
+    let first = case.pick(&[100, 200, 300, 500]);
+    let (latency, interval) = case.pick(&[(300, 10), (2 * SECOND, 100), (4 * SECOND, 250)]);
+    let mut streams = mailings(case, first, latency);
+    streams[1].capacity = None;
+    streams[1].period.end += 20 * SECOND;
+    streams[1].interval = interval;
+    streams[1].batch = 1;
+
+    let tasks = run(case, streams, 1);
+    require_on_time(&tasks[1])
+}
+
 /// It fits into the slots, but is more than the workers can serve before the timeout.
 pub fn check_small_mailing(case: &mut Case) -> Verdict {
     let mut streams = mailings(case, 100, 2 * SECOND);
@@ -112,5 +137,24 @@ pub fn check_batch_with_workers_of_its_own(case: &mut Case) -> Verdict {
     streams[1].batch = batch;
 
     let tasks = run(case, streams, 1);
+    require_on_time(&tasks[1])
+}
+
+/// The batch is spread over the keys of an endpoint, so no single queue shows how many of its tasks wait.
+pub fn check_keys_with_workers_of_their_own(case: &mut Case) -> Verdict {
+    let first = case.pick(&[100, 200, 300]);
+    let [mailing, mut batch, mut orders] = mailings(case, first, 2 * SECOND);
+    batch.capacity = None;
+    batch.batch = case.pick(&[50, 300]);
+    batch.app = mailing.app;
+    batch.keys = 1..case.pick(&[12, 30, 200]);
+    orders.app = mailing.app + 1;
+
+    let tasks = case.run(&Workload {
+        nodes: 1,
+        streams: vec![mailing, batch, orders],
+        endpoint: Some(KeyPolicy::Concurrency(50)),
+        duration: 4 * MINUTE,
+    });
     require_on_time(&tasks[1])
 }

@@ -32,7 +32,9 @@ enum Detector {
     Tests(&'static str),
     /// Scripted simulator tests, selected by name.
     Scenario(&'static str),
-    /// The isolation check.
+    /// One test of the isolation check, with the seeds that CI runs.
+    IsolationTest(&'static str),
+    /// The whole isolation check, with ten times as many.
     Isolation,
     /// Simulator runs: the number of seeds, and the seconds of workload and faults per seed.
     Simulator(u64, u64),
@@ -40,7 +42,7 @@ enum Detector {
     /// families to inject.
     Harness(u64, &'static str),
 }
-use Detector::{Harness, Isolation, Scenario, Simulator, Tests};
+use Detector::{Harness, Isolation, IsolationTest, Scenario, Simulator, Tests};
 
 /// Property test that checks the state machine's invariants after every entry.
 const EACH_ENTRY: Detector = Tests("state::proptests::invariants_hold_after_every_entry");
@@ -423,6 +425,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::TenantsCollide
         | Bug::LightTenantGetsOwnConcurrency
         | Bug::EmptyQuotaDrainsSharedRate
+        | Bug::SlowStreamFloodsQueue
         | Bug::RefusalUnnoticed => &[Isolation],
         // In the models, other conditions for a trial fail first.
         Bug::OutageStartsTrial | Bug::ShortBacklogGetsTrial => {
@@ -474,6 +477,13 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
     }
 }
 
+/// Returns names of bugs, each with a test that is known to catch it. The whole isolation check takes an hour.
+fn known_isolation_tests() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = include_str!("../isolation/seeded_bugs.txt").lines();
+    let entries = lines.filter(|line| !line.starts_with('#'));
+    entries.map(|line| line.split_once(' ').expect("a bug and a test"))
+}
+
 /// Tries the bugs that `selection` names, and prints the results as a Markdown table.
 ///
 /// # Panics
@@ -481,8 +491,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
 pub fn print_table(selection: &str) {
     let words: Vec<&str> = selection.split_whitespace().collect();
     let is_wanted = |detector: &Detector| match detector {
-        Tests(_) | Scenario(_) | Isolation | Simulator(..) => !words.contains(&"harness"),
         Harness(..) => !words.contains(&"tests"),
+        _ => !words.contains(&"harness"),
     };
     let names: Vec<&&str> = words
         .iter()
@@ -504,8 +514,13 @@ pub fn print_table(selection: &str) {
     for bug in bugs {
         let started = now_ms();
         let mut caught = None;
-        for detector in detectors(bug).iter().filter(|detector| is_wanted(detector)) {
-            caught = caught.or_else(|| trial.try_detector(bug, *detector));
+        let known = known_isolation_tests().filter(|(name, _)| *name == bug.name());
+        let candidates = known.map(|(_, test)| IsolationTest(test));
+        for detector in candidates
+            .chain(detectors(bug).iter().copied())
+            .filter(is_wanted)
+        {
+            caught = caught.or_else(|| trial.try_detector(bug, detector));
         }
         let row = match caught {
             Some(Detection {
@@ -632,7 +647,7 @@ impl TrialRunner {
         let by = match detector {
             Tests(filter) => format!("`{filter}`"),
             Scenario(filter) => format!("simulator, `{filter}`"),
-            Isolation => "isolation check".to_owned(),
+            IsolationTest(_) | Isolation => "isolation check".to_owned(),
             Simulator(seeds, seconds) => format!("simulator, seeds 1–{seeds}, {seconds} s"),
             Harness(_, nemeses) => format!("harness, {nemeses}"),
         };
@@ -664,17 +679,14 @@ impl TrialRunner {
                 let library = self
                     .library
                     .get_or_insert_with(|| build_test_binary("--lib", "horolog"));
-                Self::run_tests(library, &[filter], bug)
+                Self::run_tests(Command::new(library).arg(filter), bug)
             }
             Scenario(filter) => {
-                Self::run_tests(self.simulator(), &[filter, "--include-ignored"], bug)
+                let mut command = Command::new(self.simulator());
+                Self::run_tests(command.args([filter, "--include-ignored"]), bug)
             }
-            Isolation => {
-                let check = self
-                    .isolation
-                    .get_or_insert_with(|| build_test_binary("--test isolation", "isolation"));
-                Self::run_tests(check, &[], bug)
-            }
+            IsolationTest(name) => Self::run_tests(self.isolation().args([name, "--exact"]), bug),
+            Isolation => Self::run_tests(self.isolation().env("ISOLATION_SEEDS", "2000"), bug),
             Simulator(seeds, seconds) => self.simulate(seeds, seconds, bug),
             Harness(seconds, nemeses) => run_harness(seconds, nemeses, seed, bug),
         }
@@ -705,15 +717,23 @@ impl TrialRunner {
             .get_or_insert_with(|| build_test_binary("--test simulate", "simulate"))
     }
 
-    /// Runs tests of `binary` in a child process.
-    fn run_tests(binary: &Path, args: &[&str], bug: Option<Bug>) -> DetectorOutput {
+    fn isolation(&mut self) -> Command {
+        let binary = self
+            .isolation
+            .get_or_insert_with(|| build_test_binary("--test isolation", "isolation"));
+
         let mut command = Command::new(binary);
         command
-            .args(args)
+            .env_remove("ISOLATION_SEEDS")
+            .env_remove("ISOLATION_SEED");
+        command
+    }
+
+    /// Runs a test binary in a child process.
+    fn run_tests(command: &mut Command, bug: Option<Bug>) -> DetectorOutput {
+        command
             .env_remove(VARIABLE)
             .env_remove("THOROUGH")
-            // Some bugs in flow control need more seeds than CI runs.
-            .env("ISOLATION_SEEDS", "2000")
             // Failures caused by a seeded bug must not be saved as regression cases.
             .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")
             // Any failing case is enough, so limit the time spent on shrinking.
@@ -727,7 +747,7 @@ impl TrialRunner {
         let ran = text
             .lines()
             .any(|line| line.starts_with("test ") && !line.ends_with("ignored"));
-        assert!(ran, "{args:?} matches no test:\n{text}");
+        assert!(ran, "{command:?} matches no test:\n{text}");
         let findings = parse_test_failures(&text);
         assert_eq!(output.status.success(), findings.is_empty(), "{text}");
         let after = parse_case_count(&text);
@@ -865,6 +885,15 @@ fn truncate(line: &str) -> String {
         truncated.push('…');
     }
     truncated
+}
+
+#[test]
+fn known_isolation_tests_and_their_bugs_exist() {
+    let source = include_str!("../isolation/main.rs");
+    for (name, test) in known_isolation_tests() {
+        assert!(Bug::ALL.iter().any(|bug| bug.name() == name), "{name}");
+        assert!(source.contains(&format!("fn {test}()")), "{test}");
+    }
 }
 
 #[test]

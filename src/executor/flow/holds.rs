@@ -157,6 +157,7 @@ impl Flows {
 
         let origin = self.gates.scopes.get(&key.origin());
         let is_crowded = origin.is_some_and(|origin| now < origin.crowded_until);
+        let has_queue = origin.is_some_and(|origin| origin.witnesses.have_found_queue(now));
         let is_key = scope_name(gate, key) == "key";
 
         let (evidence, remedy) = match (gate.kind, allowance) {
@@ -292,6 +293,10 @@ impl Flows {
             _ if has_own_limits(key) => (
                 "they have reached the rate or concurrency that the endpoint allows".to_owned(),
                 "If the receiver can take more, raise it with `horolog endpoint set`.",
+            ),
+            _ if has_queue => (
+                self.describe_slots(key, in_flight),
+                "Give the receiver more workers. Requests already wait in its queue, so more slots would not help.",
             ),
             _ => (
                 self.describe_slots(key, in_flight),

@@ -7,20 +7,18 @@ use super::gates::{Gate, Gates, Scope};
 use super::key::{GateId, GateKind};
 use super::place_gates::is_beside_backlog;
 use super::slots::Pool;
-use super::wait_limit::{KeyRecord, WATCHED_FROM, WaitLimit};
+use super::wait_limit::{KeyRecord, REVIEW_INTERVAL, WATCHED_FROM, WaitLimit, Waiting};
 use super::{FlowKey, FlowState, Flows};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 /// The gate's timers are rounded up to this, so that there is not one for each delivery.
-const TIMER_STEP_MS: u64 = 250;
-/// A newcomer is reviewed whenever it reaches the gate, and at least this often.
-const REVIEW_INTERVAL_MS: u64 = 100;
+const TIMER_STEP: Duration = Duration::from_millis(250);
 
-/// Returns the first multiple of `step_ms` after `time`.
-fn next_multiple(time: Duration, step_ms: u64) -> Duration {
+/// Returns the first multiple of `step` after `time`.
+fn next_multiple(time: Duration, step: Duration) -> Duration {
     let millis = time.as_millis() as u64 + 1;
-    Duration::from_millis(millis.next_multiple_of(step_ms))
+    Duration::from_millis(millis.next_multiple_of(step.as_millis() as u64))
 }
 
 impl Gates {
@@ -84,11 +82,11 @@ impl Gates {
         let admission = if path.in_flight - path.exempt < size as usize || may_pass {
             Admission::Now
         } else if limit.is_newcomer() {
-            Admission::At(next_multiple(now, REVIEW_INTERVAL_MS))
+            Admission::At(next_multiple(now, REVIEW_INTERVAL))
         } else if is_idle_key {
             Admission::At(limit.next_pass())
         } else {
-            Admission::At(next_multiple(limit.next_rise(now), TIMER_STEP_MS))
+            Admission::At(next_multiple(limit.next_rise(now), TIMER_STEP))
         };
         let id = GateId {
             is_main_line: !is_idle_key,
@@ -162,24 +160,19 @@ impl Flows {
         }
     }
 
-    /// Returns how many of a path's tasks wait, as far as one of its flows shows that.
-    fn waiting_tasks(&self, key: &FlowKey) -> usize {
-        let queued = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
-        let Some(path) = self.gates.scopes.get(&key.path()) else {
-            return queued;
-        };
-        queued.max(path.controller.throttle.backlogs() as usize)
-    }
-
     /// Decides about a flow that has to wait at the gate, if its path is a newcomer.
     pub(super) fn review_newcomer(&mut self, key: &FlowKey, now: Duration) {
-        let waiting = self.waiting_tasks(key);
+        let queued = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
 
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
             return;
         };
 
+        let waiting = match path.controller.throttle.backlogs() {
+            0 | 1 => Waiting::Exactly(queued),
+            flows => Waiting::AtLeast(queued.max(flows as usize)),
+        };
         let has_witnesses = is_beside_backlog(path, origin);
         let Some(limit) = &mut path.wait_limit else {
             return;

@@ -28,6 +28,7 @@ mod witnesses;
 
 pub(super) use guests::{Guest, UsualLatency};
 pub(super) use lead::Decision;
+pub(super) use newcomer::{REVIEW_INTERVAL, Waiting};
 pub(super) use passes::{KeyLatency, KeyRecord};
 pub(super) use witnesses::Witnesses;
 

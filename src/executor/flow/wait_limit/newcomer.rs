@@ -2,7 +2,8 @@
 //!
 //! The newcomer's jobs may be much slower, and its own results would show that only after it has sent a full burst.
 //! So it starts with a few deliveries, and the other backlogs of the origin serve as *witnesses*. If the newcomer
-//! takes some of their workers, their rate falls, and it stays limited. Otherwise it is released.
+//! takes some of their workers, their rate falls, and it stays limited. Otherwise it is released. While that is
+//! unclear, tasks that would be on time alone are only delayed, by less than a second.
 
 use std::time::Duration;
 
@@ -13,14 +14,18 @@ use crate::bugs::{self, Bug};
 
 /// A path is new if it has had no success for this long.
 pub(super) const NEW_AFTER: Duration = Duration::from_secs(2);
-/// A newcomer that would be on time alone is released after this long, unless the witnesses have stalled.
+/// The tasks of a newcomer that would be on time alone start after this long, unless the witnesses have stalled.
 const PATIENCE: Duration = Duration::from_millis(800);
-/// Any other gets an ordinary limit after this long, or is released if its jobs are still running.
+/// A newcomer that has tasks waiting is reviewed at least this often.
+pub(in crate::executor::flow) const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
+/// A backlog gets an ordinary limit after this long. Any other newcomer is released, as is one without a result.
 const LENGTH_MAX: Duration = Duration::from_secs(15);
 /// A backlog is on time alone if its last task would start within this time.
 const LATENESS_MAX: Duration = Duration::from_secs(1);
-/// The witnesses may keep any newcomer held from this many waiting tasks on, if their round trip fits into its patience.
-const WAITING_MIN: usize = 5;
+/// The witnesses may keep any newcomer held once this many of its tasks are admitted or waiting.
+const TASKS_MIN: usize = 10;
+/// Their round trip must fit into its patience for that, or their jobs must be short and end this often a second.
+const STEADY_RATE_MIN: f64 = 12.0;
 /// Each review that finds them stalled holds it for this long.
 const STALL_EXTENSION: Duration = Duration::from_millis(200);
 /// They have stalled if they have had less than this share of at least this many expected successes.
@@ -34,6 +39,13 @@ const UNAFFECTED_SHARE: f64 = 0.8;
 const UNAFFECTED_LATENCY_FACTOR: u32 = 2;
 /// It shares their workers if they lack that share by this many standard deviations.
 const SHARING_DEVIATIONS: f64 = 2.0;
+
+/// How many of a newcomer's tasks wait on this node. Those of several flows are not added up.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::executor::flow) enum Waiting {
+    Exactly(usize),
+    AtLeast(usize),
+}
 
 /// What the witnesses say about a newcomer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +63,7 @@ pub(super) struct Newcomer {
     is_backlog: bool,
     /// Whether it has clearly taken those workers. Later successes of the witnesses do not reset this.
     has_stalled_witnesses: bool,
-    /// When it is released if it is no backlog.
+    /// When its waiting tasks start if it is no backlog.
     patience_until: Duration,
     /// The state of the witnesses when it arrived.
     before: Witnesses,
@@ -61,12 +73,41 @@ pub(super) struct Newcomer {
 }
 
 impl Newcomer {
+    /// Slow jobs end in waves, and the time between those looks like a stall. A long queue of short jobs does not.
+    fn has_quick_witnesses(&self) -> bool {
+        let end_steadily = self.before.job_length <= COUNTING_TIME_MIN
+            && self.before.rate(self.since) >= STEADY_RATE_MIN;
+        self.before.round_trip <= PATIENCE || end_steadily
+    }
+
+    /// Returns whether it stays a newcomer until the witnesses have given a verdict.
+    fn is_watched(&self) -> bool {
+        self.has_quick_witnesses() && !bugs::on(Bug::SlowStreamFloodsQueue)
+    }
+
     fn ends_at(&self) -> Duration {
-        let deadline = self.since + LENGTH_MAX;
-        if self.is_backlog || bugs::on(Bug::NewcomerOnTimeIsHeld) {
-            return deadline;
+        if self.is_backlog || self.is_watched() || bugs::on(Bug::NewcomerOnTimeIsHeld) {
+            return self.since + LENGTH_MAX;
         }
-        self.patience_until.min(deadline)
+        self.patience_until.min(self.since + LENGTH_MAX)
+    }
+
+    /// Makes room for the waiting tasks if their patience ends before the next review. Returns false if that
+    /// takes a release, because their number is unknown.
+    fn admit_overdue(&mut self, waiting: Waiting, now: Duration) -> bool {
+        let is_overdue = now + REVIEW_INTERVAL >= self.patience_until;
+        if !is_overdue || !self.is_watched() {
+            return true;
+        }
+
+        let Waiting::Exactly(count) = waiting else {
+            return false;
+        };
+        self.size = self
+            .size
+            .saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
+        self.patience_until = now + PATIENCE;
+        true
     }
 
     /// A backlog stays held until the next review.
@@ -87,8 +128,7 @@ impl Newcomer {
 
     /// Keeps holding it for as long as its first deliveries seem to have taken most of the workers.
     fn heed_witnesses(&mut self, witnesses: &Witnesses, verdict: Verdict, now: Duration) {
-        // Slow jobs end in waves, and the time between those looks like a stall.
-        if self.before.round_trip > PATIENCE || bugs::on(Bug::StreamOfTasksFloodsQueue) {
+        if !self.has_quick_witnesses() || bugs::on(Bug::StreamOfTasksFloodsQueue) {
             return;
         }
 
@@ -161,7 +201,7 @@ impl WaitLimit {
     }
 
     /// Decides about a newcomer that has tasks `waiting`. `slots` is the most that it could have in flight.
-    pub fn review(&mut self, witnesses: &Witnesses, waiting: usize, slots: u32, now: Duration) {
+    pub fn review(&mut self, witnesses: &Witnesses, waiting: Waiting, slots: u32, now: Duration) {
         self.newcomer
             .take_if(|newcomer| newcomer.limit(now).is_none());
         let Some(newcomer) = &mut self.newcomer else {
@@ -174,18 +214,25 @@ impl WaitLimit {
             return;
         }
 
-        if waiting >= WAITING_MIN {
+        let (Waiting::Exactly(count) | Waiting::AtLeast(count)) = waiting;
+        if count + newcomer.size as usize >= TASKS_MIN {
             newcomer.heed_witnesses(witnesses, verdict, now);
         }
         newcomer.is_backlog = newcomer.has_stalled_witnesses
-            || newcomer.is_late_alone(waiting, slots, self.lowest_latency);
+            || newcomer.is_late_alone(count, slots, self.lowest_latency);
+        if !newcomer.is_backlog {
+            if !newcomer.admit_overdue(waiting, now) {
+                self.newcomer = None;
+            }
+            return;
+        }
 
         // The ordinary limit needs to know how long the jobs take, or it would believe them to be stuck.
         let round_trip = self.sampler.latency_at_recent_pace();
         let has_result = !round_trip.is_zero();
         let is_sharing =
             has_result && (verdict == Verdict::SharedWorkers || newcomer.has_stalled_witnesses);
-        if !newcomer.is_backlog || (!is_sharing && now < newcomer.ends_at()) {
+        if !is_sharing && now < newcomer.ends_at() {
             return;
         }
 
@@ -208,7 +255,7 @@ impl WaitLimit {
     pub(super) fn review_success(&mut self, success: Ending) {
         self.is_new = false;
         self.newcomer.take_if(|newcomer| {
-            !success.is_late
+            !(success.is_late || newcomer.is_watched())
                 || newcomer.limit(success.now).is_none()
                 || newcomer.has_bypassed_queue(success)
         });

@@ -16,6 +16,8 @@ pub(in crate::executor::flow) struct Witnesses {
     /// Until when one of them is known to wait in a queue, and how long it waits there.
     queue_until: Duration,
     pub(super) wait: Duration,
+    /// The fastest success of that one.
+    pub(super) job_length: Duration,
     /// The number of their successes, which wraps around.
     pub(super) successes: u32,
     /// When the latest one started and ended, and the round trip of its path.
@@ -77,6 +79,7 @@ impl WaitLimit {
             let latency = round_trip.min(success.took);
             let wait = latency.saturating_sub(self.lowest_latency);
             witnesses.record_queue(wait, round_trip, success.now);
+            witnesses.job_length = self.lowest_latency;
         }
     }
 

@@ -46,7 +46,8 @@ impl Origin {
     /// Returns the newcomer's size after a review.
     fn review(&mut self) -> Option<u32> {
         let now = millis(self.now);
-        self.newcomer.review(&self.witnesses, self.waiting, 64, now);
+        let waiting = Waiting::Exactly(self.waiting);
+        self.newcomer.review(&self.witnesses, waiting, 64, now);
         self.newcomer.size(now)
     }
 
@@ -99,19 +100,56 @@ fn newcomer_that_fits_into_the_slots_is_held_for_800_milliseconds() {
 }
 
 #[test]
-fn newcomer_with_five_waiting_tasks_is_held_200_milliseconds_longer_if_quick_backlogs_stall() {
-    let size = |interval, waiting, successes, elapsed| {
-        let mut origin = Origin::new(interval, waiting);
-        origin.review_after(750, successes);
-        origin.review_after(elapsed, 0)
+fn tasks_beside_quick_backlogs_start_every_700_milliseconds_until_there_is_a_verdict() {
+    let mut origin = Origin::new(79, 3);
+    assert_eq!(origin.review_after(699, 5), Some(5));
+    assert_eq!(origin.review_after(700, 0), Some(8));
+    assert_eq!(origin.review_after(1_399, 5), Some(8));
+    assert_eq!(origin.review_after(1_400, 0), Some(11));
+
+    origin.succeed(2_000);
+    assert_eq!(origin.review_after(14_999, 130), Some(14));
+    assert_eq!(origin.review_after(15_000, 0), None);
+}
+
+#[test]
+fn newcomer_with_several_flows_is_released_when_its_first_wait_ends() {
+    let mut origin = Origin::new(79, 3);
+    origin.review_after(699, 5);
+
+    let now = millis(ARRIVAL + 700);
+    origin
+        .newcomer
+        .review(&origin.witnesses, Waiting::AtLeast(3), 64, now);
+    assert_eq!(origin.newcomer.size(now), None);
+}
+
+#[test]
+fn backlogs_are_quick_with_a_round_trip_of_800_milliseconds_or_12_short_jobs_a_second() {
+    let is_watched = |interval, job_length| {
+        let mut witnesses = Origin::new(interval, 0).witnesses;
+        witnesses.job_length = millis(job_length);
+
+        let mut newcomer = WaitLimit::new(4, Duration::ZERO, millis(ARRIVAL));
+        newcomer.arrive_beside(&witnesses, 5, millis(ARRIVAL));
+        newcomer.size(millis(ARRIVAL + 800)).is_some()
     };
 
-    assert_eq!(size(79, 5, 2, 949), Some(5));
-    assert_eq!(size(79, 5, 2, 950), None);
+    assert!(is_watched(79, 700));
+    assert!(!is_watched(81, 301));
+    assert!(is_watched(83, 300));
+    assert!(!is_watched(84, 300));
+}
 
-    assert_eq!(size(79, 5, 3, 800), None);
-    assert_eq!(size(79, 4, 2, 800), None);
-    assert_eq!(size(81, 5, 2, 800), None);
+#[test]
+fn newcomer_with_ten_tasks_is_held_200_milliseconds_longer_if_quick_backlogs_stall() {
+    assert_eq!(Origin::new(79, 5).review_after(750, 3), Some(10));
+    assert_eq!(Origin::new(79, 4).review_after(750, 2), Some(9));
+
+    let mut origin = Origin::new(79, 5);
+    assert_eq!(origin.review_after(750, 2), Some(5));
+    assert_eq!(origin.review_after(849, 2), Some(5));
+    assert_eq!(origin.review_after(850, 0), Some(10));
 }
 
 #[test]
@@ -228,4 +266,24 @@ fn idle_keys_pass_a_newcomer_every_300_milliseconds() {
     let mut newcomer = Origin::new(100, 100).newcomer;
     newcomer.on_start(5, 0, millis(ARRIVAL));
     assert_eq!(newcomer.next_pass(), millis(ARRIVAL + 300));
+}
+
+#[test]
+fn more_slots_are_not_advised_while_requests_wait_in_the_receivers_queue() {
+    use crate::executor::flow::tests::{flows, reference};
+    use crate::executor::flow::{AttemptKind, FlowKey};
+
+    let remedy = |witnesses| {
+        let mut flows = flows(2, 1_000, 1_000);
+        let key = FlowKey::new("shop".into(), ("t".into(), 0), None, AttemptKind::First);
+        (0..5).for_each(|seq| assert!(flows.push(&key, reference(seq))));
+
+        let now = millis(ARRIVAL);
+        while flows.dequeue(now).is_some() {}
+        flows.gates.scopes.get_mut(&key.origin()).unwrap().witnesses = witnesses;
+        flows.hold_of(&key, now).unwrap().remedy
+    };
+
+    assert!(remedy(Witnesses::default()).starts_with("Raise callbacks.per_target"));
+    assert!(remedy(Origin::new(50, 0).witnesses).starts_with("Give the receiver more workers"));
 }
