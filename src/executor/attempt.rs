@@ -3,6 +3,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::context::ExecutorContext;
 use super::core::{PlacementChoice, StartDecision};
@@ -15,6 +16,9 @@ use super::slot::{AttemptSlot, PlacedAttempt};
 use crate::model::{
     CrowdedOut, Failed, Level, LogEvent, RetryUncounted, Snooze, Span, Time, Verdict,
 };
+
+/// Slower deliveries seldom end together, and a place that one of them leaves in a full receiver must be taken at once.
+const BATCHED_LATENCY: Duration = Duration::from_millis(25);
 
 impl ExecutorContext {
     /// Spawns the task that starts and runs an attempt.
@@ -39,12 +43,21 @@ impl ExecutorContext {
         while let Some((prepared, mut slot)) = next {
             slot.polled = true;
             self.run_attempt(prepared, &mut slot).await;
+
+            let (key, was_quick) = (slot.key.clone(), slot.feedback.took < BATCHED_LATENCY);
             next = slot.pass_on();
 
-            // Handle the other responses that have arrived first, so that their successors are sent together.
-            // Otherwise each request wakes the receiver and another of this node's threads.
-            if next.is_some() {
+            // A quick backlog handles all responses that have arrived before it sends their successors. Otherwise
+            // each request wakes the receiver and another of this node's threads.
+            if was_quick
+                && next
+                    .as_ref()
+                    .is_some_and(|(_, slot)| slot.key.is_same_flow(&key))
+            {
                 tokio::task::yield_now().await;
+            } else {
+                // An attempt that has been cancelled meanwhile ends without an await.
+                tokio::task::coop::consume_budget().await;
             }
         }
     }

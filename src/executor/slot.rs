@@ -61,7 +61,7 @@ impl AttemptSlot {
     pub fn pass_on(mut self) -> Option<PlacedAttempt> {
         let mut successor = None;
         self.release(&mut |context, (prepared, mut slot)| {
-            // The caller yields first. If a handler then blocked its thread, no other could take it over.
+            // The caller may yield first. If a handler then blocked its thread, no other could take it over.
             if successor.is_none() && context.settings.handlers.is_empty() {
                 slot.polled = true;
                 successor = Some((prepared, slot));
