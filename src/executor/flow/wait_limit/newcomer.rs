@@ -31,6 +31,8 @@ const STALL_EXTENSION: Duration = Duration::from_millis(200);
 /// They have stalled if they have had less than this share of at least this many expected successes.
 const STALL_SHARE: f64 = 0.3;
 const STALL_EXPECTED_MIN: f64 = 2.5;
+/// Over all the time since its arrival, less than this share is enough, unless chance can explain it.
+const LASTING_STALL_SHARE: f64 = 0.5;
 /// A newcomer is judged once the witnesses should have had this many successes, and after at least this long.
 const EXPECTED_MIN: f64 = 6.0;
 const COUNTING_TIME_MIN: Duration = Duration::from_millis(300);
@@ -70,6 +72,11 @@ pub(super) struct Newcomer {
     /// When their deliveries from before that had returned, and the number of their successes by then.
     counted_from: Duration,
     successes_before: u32,
+}
+
+/// Returns whether the witnesses have had too few successes for chance to explain it.
+fn falls_short(count: f64, expected: f64) -> bool {
+    UNAFFECTED_SHARE * expected - count > SHARING_DEVIATIONS * expected.sqrt()
 }
 
 impl Newcomer {
@@ -137,6 +144,13 @@ impl Newcomer {
             self.patience_until = self.patience_until.max(now + STALL_EXTENSION);
             self.has_stalled_witnesses |= verdict == Verdict::SharedWorkers;
         }
+
+        // The first deliveries of a stream may have slowed down even those of the witnesses that were ahead of the rest.
+        let count = f64::from(witnesses.successes.wrapping_sub(self.before.successes));
+        let expected = self.before.rate(self.since) * now.saturating_sub(self.since).as_secs_f64();
+        self.has_stalled_witnesses |= self.is_watched()
+            && count < LASTING_STALL_SHARE * expected
+            && falls_short(count, expected);
     }
 
     /// Returns how many successes the witnesses have had beside it, and how many their earlier rate would give.
@@ -159,11 +173,10 @@ impl Newcomer {
             return Verdict::Unclear;
         }
 
-        let shortfall = UNAFFECTED_SHARE * expected - count;
         let latency_max = UNAFFECTED_LATENCY_FACTOR * self.before.round_trip;
-        if shortfall <= 0.0 && witnesses.round_trip <= latency_max {
+        if count >= UNAFFECTED_SHARE * expected && witnesses.round_trip <= latency_max {
             Verdict::OwnWorkers
-        } else if shortfall > SHARING_DEVIATIONS * expected.sqrt() {
+        } else if falls_short(count, expected) {
             Verdict::SharedWorkers
         } else {
             Verdict::Unclear

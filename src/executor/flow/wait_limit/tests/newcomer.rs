@@ -153,6 +153,23 @@ fn newcomer_with_ten_tasks_is_held_200_milliseconds_longer_if_quick_backlogs_sta
 }
 
 #[test]
+fn newcomer_stays_held_once_quick_backlogs_have_lost_half_of_their_rate() {
+    let size = |successes| {
+        let mut origin = Origin::new(10, 5);
+        origin.now = ARRIVAL + 750;
+
+        // These deliveries have all started before its arrival.
+        for _ in 0..successes {
+            origin.report(ending(800, 10, origin.now));
+        }
+        origin.review()
+    };
+
+    assert_eq!(size(37), Some(5));
+    assert_eq!(size(38), Some(10));
+}
+
+#[test]
 fn newcomer_that_has_clearly_stalled_quick_backlogs_is_limited_however_few_tasks_it_has() {
     let mut origin = Origin::new(50, 5);
     origin.review_after(750, 0);
