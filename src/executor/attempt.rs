@@ -17,8 +17,9 @@ use crate::model::{
     CrowdedOut, Failed, Level, LogEvent, RetryUncounted, Snooze, Span, Time, Verdict,
 };
 
-/// Slower deliveries seldom end together, and a place that one of them leaves in a full receiver must be taken at once.
+/// Responses arrive together only if they are this quick, and this many deliveries are in flight.
 const BATCHED_LATENCY: Duration = Duration::from_millis(25);
+const BATCHED_DELIVERIES_MIN: usize = 32;
 
 impl ExecutorContext {
     /// Spawns the task that starts and runs an attempt.
@@ -44,22 +45,27 @@ impl ExecutorContext {
             slot.polled = true;
             self.run_attempt(prepared, &mut slot).await;
 
-            let (key, was_quick) = (slot.key.clone(), slot.feedback.took < BATCHED_LATENCY);
+            let (key, may_batch) = (slot.key.clone(), self.may_batch(&slot.feedback));
             next = slot.pass_on();
 
             // A quick backlog handles all responses that have arrived before it sends their successors. Otherwise
             // each request wakes the receiver and another of this node's threads.
-            if was_quick
-                && next
-                    .as_ref()
-                    .is_some_and(|(_, slot)| slot.key.is_same_flow(&key))
-            {
+            let is_same_flow = |(_, slot): &PlacedAttempt| slot.key.is_same_flow(&key);
+            if may_batch && next.as_ref().is_some_and(is_same_flow) {
                 tokio::task::yield_now().await;
             } else {
                 // An attempt that has been cancelled meanwhile ends without an await.
                 tokio::task::coop::consume_budget().await;
             }
         }
+    }
+
+    /// Returns whether a delivery's successor gains from waiting for others. That reorders requests, which can lose a
+    /// place or a turn at a receiver that is rejecting them.
+    fn may_batch(&self, feedback: &TargetFeedback) -> bool {
+        feedback.health.succeeded == Some(true)
+            && feedback.took < BATCHED_LATENCY
+            && self.deliveries.len() >= BATCHED_DELIVERIES_MIN
     }
 
     /// Starts the attempt, executes it and sends its outcome. Its concurrency permit (in `slot`) is
