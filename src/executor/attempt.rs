@@ -45,7 +45,8 @@ impl ExecutorContext {
             slot.polled = true;
             self.run_attempt(prepared, &mut slot).await;
 
-            let (key, may_batch) = (slot.key.clone(), self.may_batch(&slot.feedback));
+            let key = slot.key.clone();
+            let may_batch = may_batch(&slot.feedback, self.deliveries.len());
             next = slot.pass_on();
 
             // A quick backlog handles all responses that have arrived before it sends their successors. Otherwise
@@ -58,14 +59,6 @@ impl ExecutorContext {
                 tokio::task::coop::consume_budget().await;
             }
         }
-    }
-
-    /// Returns whether a delivery's successor gains from waiting for others. That reorders requests, which can lose a
-    /// place or a turn at a receiver that is rejecting them.
-    fn may_batch(&self, feedback: &TargetFeedback) -> bool {
-        feedback.health.succeeded == Some(true)
-            && feedback.took < BATCHED_LATENCY
-            && self.deliveries.len() >= BATCHED_DELIVERIES_MIN
     }
 
     /// Starts the attempt, executes it and sends its outcome. Its concurrency permit (in `slot`) is
@@ -235,6 +228,14 @@ impl ExecutorContext {
     }
 }
 
+/// Returns whether a delivery's successor gains from waiting for others. That reorders requests, which can lose a
+/// place or a turn at a receiver that is rejecting them.
+fn may_batch(feedback: &TargetFeedback, in_flight: usize) -> bool {
+    feedback.health.succeeded == Some(true)
+        && feedback.took < BATCHED_LATENCY
+        && in_flight >= BATCHED_DELIVERIES_MIN
+}
+
 fn uncounted_retry(failed: Failed, not_before: Span) -> RetryUncounted {
     RetryUncounted {
         seq: failed.seq,
@@ -242,5 +243,26 @@ fn uncounted_retry(failed: Failed, not_before: Span) -> RetryUncounted {
         node: failed.node,
         not_before,
         end: failed.end,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_quick_successes_of_a_busy_node_are_batched() {
+        let is_batched = |succeeded, millis, in_flight| {
+            let mut feedback = TargetFeedback::NONE;
+            feedback.health.succeeded = succeeded;
+            feedback.took = Duration::from_millis(millis);
+            may_batch(&feedback, in_flight)
+        };
+
+        assert!(is_batched(Some(true), 24, 32));
+        assert!(!is_batched(Some(true), 25, 32));
+        assert!(!is_batched(Some(true), 24, 31));
+        assert!(!is_batched(Some(false), 24, 32));
+        assert!(!is_batched(None, 24, 32));
     }
 }
