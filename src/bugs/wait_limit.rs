@@ -91,6 +91,8 @@ macro_rules! with_wait_limit_bugs {
         StreamOfTasksFloodsQueue = "stream-of-tasks-floods-queue",
         /// Seeded bug: a second backlog that grows slowly is released before the first can show that it has stalled.
         SlowStreamFloodsQueue = "slow-stream-floods-queue",
+        /// Seeded bug: a stall of the first backlog goes unnoticed until it has sent a request behind the second.
+        EarlyStallIgnored = "early-stall-ignored",
         /// Seeded bug: a second backlog stays held although it does not slow the first one down.
         NewcomerIsNeverReleased = "newcomer-is-never-released",
         /// Seeded bug: a batch that fits into the slots is held for as long as a second backlog.

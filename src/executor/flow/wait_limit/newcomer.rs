@@ -99,22 +99,17 @@ impl Newcomer {
         self.patience_until.min(self.since + LENGTH_MAX)
     }
 
-    /// Makes room for the waiting tasks if their patience ends before the next review. Returns false if that
-    /// takes a release, because their number is unknown.
-    fn admit_overdue(&mut self, waiting: Waiting, now: Duration) -> bool {
-        let is_overdue = now + REVIEW_INTERVAL >= self.patience_until;
-        if !is_overdue || !self.is_watched() {
-            return true;
-        }
+    /// Returns whether it stays held although the patience of its waiting tasks ends before the next review.
+    fn has_overdue_tasks(&self, now: Duration) -> bool {
+        self.is_watched() && now + REVIEW_INTERVAL >= self.patience_until
+    }
 
-        let Waiting::Exactly(count) = waiting else {
-            return false;
-        };
+    /// Makes room for `count` waiting tasks.
+    fn admit(&mut self, count: usize, now: Duration) {
         self.size = self
             .size
             .saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
         self.patience_until = now + PATIENCE;
-        true
     }
 
     /// A backlog stays held until the next review.
@@ -150,7 +145,8 @@ impl Newcomer {
         let expected = self.before.rate(self.since) * now.saturating_sub(self.since).as_secs_f64();
         self.has_stalled_witnesses |= self.is_watched()
             && count < LASTING_STALL_SHARE * expected
-            && falls_short(count, expected);
+            && falls_short(count, expected)
+            && !bugs::on(Bug::EarlyStallIgnored);
     }
 
     /// Returns how many successes the witnesses have had beside it, and how many their earlier rate would give.
@@ -234,8 +230,12 @@ impl WaitLimit {
         newcomer.is_backlog = newcomer.has_stalled_witnesses
             || newcomer.is_late_alone(count, slots, self.lowest_latency);
         if !newcomer.is_backlog {
-            if !newcomer.admit_overdue(waiting, now) {
-                self.newcomer = None;
+            if newcomer.has_overdue_tasks(now) {
+                match waiting {
+                    Waiting::Exactly(count) => newcomer.admit(count, now),
+                    // Only a release is sure to let all of them start.
+                    Waiting::AtLeast(_) => self.newcomer = None,
+                }
             }
             return;
         }
