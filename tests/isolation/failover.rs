@@ -108,13 +108,31 @@ pub fn check_inherited_long_jobs(case: &mut Case) -> Verdict {
 /// Tasks with attempts to spare keep showing the new node that the receiver is still down.
 pub fn check_cheaper_probes(case: &mut Case) -> Verdict {
     let failover = MINUTE + case.below(30 * SECOND);
+    let killed = count_killed_beside_others(case, failover, failover + SECOND);
+    require!(
+        (1..=3).contains(&killed),
+        "{killed} tasks died after the failover"
+    );
+    Ok(())
+}
+
+/// Such tasks move together with the last retries, which are older.
+pub fn check_inherited_cheaper_probes(case: &mut Case) -> Verdict {
+    let failover = MINUTE + case.below(30 * SECOND);
+    let killed = count_killed_beside_others(case, failover, 5 * SECOND);
+    require!(killed == 0, "{killed} tasks died after the failover");
+    Ok(())
+}
+
+/// Returns how many last retries are spent after the failover, if tasks with many attempts begin at `others_from`.
+fn count_killed_beside_others(case: &mut Case, failover: u64, others_from: u64) -> usize {
     let end = failover + 40 * SECOND;
     let inherited = Stream {
         paths: 0..case.pick(&[1, 20]),
         ..refused_until(u64::MAX)
     };
     let others = Stream {
-        period: failover + 500..end,
+        period: others_from..end,
         interval: 700,
         batch: 1,
         attempts: 10,
@@ -129,14 +147,9 @@ pub fn check_cheaper_probes(case: &mut Case) -> Verdict {
     let tasks = case.run_with_failovers(&workload, &[failover]).remove(0);
 
     let last_retries = tasks.iter().filter_map(|task| task.requests.last());
-    let killed = last_retries
+    last_retries
         .filter(|request| request.start >= failover)
-        .count();
-    require!(
-        (1..=3).contains(&killed),
-        "{killed} tasks died after the failover"
-    );
-    Ok(())
+        .count()
 }
 
 /// The receiver accepts connections again, but its requests hang, which looks just like long jobs.

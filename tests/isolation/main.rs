@@ -517,6 +517,11 @@ fn inherited_last_retries_let_other_attempts_probe() {
 }
 
 #[test]
+fn failover_kills_no_task_if_others_have_attempts_to_spare() {
+    check_seeds(2, failover::check_inherited_cheaper_probes);
+}
+
+#[test]
 fn tasks_near_their_timeout_are_not_taken_for_a_queue() {
     check_seeds(1, protection::check_tasks_near_timeout_after_hang);
 }
@@ -1409,7 +1414,9 @@ fn slower_mailing_does_not_flood_a_long_queue() {
 
 #[test]
 fn slowly_submitted_mailing_does_not_flood_a_long_queue() {
-    check_seeds(2, second_mailing::check_mailing_that_is_submitted_slowly);
+    let check = second_mailing::check_mailing_that_is_submitted_slowly;
+    check_seeds(2, check);
+    replay_seeds(&[14], check);
 }
 
 #[test]

@@ -230,6 +230,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::TakeoverProbeHoldsOrigin
         | Bug::LongProbesStaySpaced
         | Bug::OnlyLastRetriesProbeTakeover
+        | Bug::LastRetryProbesFirst
         | Bug::FlatLatencyTakenForQueue
         | Bug::PoolSizeForgotten
         | Bug::HangsTakenForFullPool
@@ -426,6 +427,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::LightTenantGetsOwnConcurrency
         | Bug::EmptyQuotaDrainsSharedRate
         | Bug::SlowStreamFloodsQueue
+        | Bug::EarlyStallIgnored
         | Bug::RefusalUnnoticed => &[Isolation],
         // In the models, other conditions for a trial fail first.
         Bug::OutageStartsTrial | Bug::ShortBacklogGetsTrial => {

@@ -9,6 +9,7 @@ use super::{Admission, Observation};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
+use crate::model::Time;
 
 /// The bounds of the time between two inherited last retries. Within them, it doubles each time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -19,7 +20,7 @@ const RAMP_UP: Duration = Duration::from_secs(6);
 const RISKED_MAX: u32 = 30;
 /// That limit applies only after this many failures, because fewer may be the fault of their tasks.
 const FAILURES_MIN: u32 = 3;
-/// A probe that has not been refused by then has probably connected, so other paths stop waiting for it.
+/// A request that has not been refused by then has probably connected, so last retries stop waiting for it.
 const REFUSED_WITHIN: Duration = Duration::from_millis(500);
 /// For this long, any attempt that fails to connect stands in for a probe. Without a limit, a steady
 /// stream of new tasks would keep the last retries from ever ending.
@@ -30,6 +31,8 @@ pub(in crate::executor::flow) enum Takeover {
     /// None of the scope's deliveries has ended, so a retry has had its earlier attempts elsewhere.
     #[default]
     Possible,
+    /// All have failed, the first at this time. The same holds for a retry that was due before.
+    FailingSince(Time),
     Probing(Box<Probes>),
     Over,
 }
@@ -59,19 +62,35 @@ impl Takeover {
         (!has_ramped_up).then(|| Admission::from_time(probes.next_start(), now))
     }
 
+    /// Delays an origin's first probe, so that an attempt with less at stake can stand in for it.
+    pub fn await_other_attempts(&mut self, due: Time, now: Duration) {
+        let is_inherited = match self {
+            Takeover::Possible => true,
+            Takeover::FailingSince(since) => due < *since,
+            Takeover::Probing(_) | Takeover::Over => false,
+        };
+        if is_inherited {
+            *self = Takeover::probing_from(now + REFUSED_WITHIN);
+        }
+    }
+
+    fn probing_from(first_start: Duration) -> Takeover {
+        Takeover::Probing(Box::new(Probes {
+            first_start,
+            last_start: None,
+            unanswered: Unanswered::default(),
+            risked: 0,
+            failures: 0,
+        }))
+    }
+
     pub fn on_last_retry(&mut self, now: Duration) {
         if matches!(self, Takeover::Possible) {
-            *self = Takeover::Probing(Box::new(Probes {
-                first_start: now,
-                last_start: now,
-                unanswered: Unanswered::default(),
-                risked: 0,
-                failures: 0,
-            }));
+            *self = Takeover::probing_from(now);
         }
 
         if let Takeover::Probing(probes) = self {
-            probes.last_start = now;
+            probes.last_start = Some(now);
             probes.unanswered.on_start(now);
             probes.risked += u32::from(probes.unanswered.follows_failure());
         }
@@ -88,16 +107,20 @@ impl Takeover {
         };
 
         match self {
-            Takeover::Probing(probes) if is_failure => probes.on_failure(seen, is_narrowest),
-            _ => *self = Takeover::Over,
+            _ if !is_failure => *self = Takeover::Over,
+            Takeover::Possible => *self = Takeover::FailingSince(seen.wall),
+            Takeover::Probing(probes) => probes.on_failure(seen, is_narrowest),
+            Takeover::FailingSince(_) | Takeover::Over => {}
         }
     }
 }
 
 #[derive(Clone, Debug)]
 pub(in crate::executor::flow) struct Probes {
+    /// The earliest time for the first probe.
     first_start: Duration,
-    last_start: Duration,
+    /// The start of the latest probe, or of an attempt that has stood in for one.
+    last_start: Option<Duration>,
     unanswered: Unanswered,
     /// How many have started since the first failure.
     risked: u32,
@@ -114,14 +137,18 @@ impl Probes {
     }
 
     fn next_start(&self) -> Duration {
-        let age = self.last_start.saturating_sub(self.first_start);
-        let after_pause = self.last_start + age.clamp(PAUSE_MIN, PAUSE_MAX);
+        let Some(last_start) = self.last_start else {
+            return self.first_start;
+        };
+
+        let age = last_start.saturating_sub(self.first_start);
+        let after_pause = last_start + age.clamp(PAUSE_MIN, PAUSE_MAX);
         let Some(ramp_start) = self.ramp_start() else {
             return after_pause;
         };
 
-        match self.last_start.checked_sub(ramp_start) {
-            Some(ramped) => self.last_start + PAUSE_MIN / (1 << ramped.min(RAMP_UP).as_secs()),
+        match last_start.checked_sub(ramp_start) {
+            Some(ramped) => last_start + PAUSE_MIN / (1 << ramped.min(RAMP_UP).as_secs()),
             None => after_pause.min(ramp_start),
         }
     }
@@ -136,7 +163,7 @@ impl Probes {
 
         let stands_in = !is_narrowest && seen.started() < self.first_start + OTHERS_PROBE_FOR;
         if stands_in && !bugs::on(Bug::OnlyLastRetriesProbeTakeover) {
-            self.last_start = self.last_start.max(seen.started());
+            self.last_start = self.last_start.max(Some(seen.started()));
         }
     }
 }

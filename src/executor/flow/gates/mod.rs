@@ -179,6 +179,14 @@ impl Gates {
         giver: Option<ScopeId>,
         now: Duration,
     ) -> Option<Gate> {
+        if key.kind == AttemptKind::LastRetry
+            && limits.breaker.percent > 0
+            && !bugs::on(Bug::LastRetryProbesFirst)
+        {
+            let breaker = &mut self.scope_mut(key, key.origin()).controller.breaker;
+            breaker.takeover.await_other_attempts(due, now);
+        }
+
         let mut closed = None;
         let mut with_line = None;
         let mut visit = |id: GateId, admission: Admission| {

@@ -64,6 +64,7 @@ fn inherited_long_jobs_all_start_unless_three_probes_have_failed() {
         let mut flows = flows(64, 1_024, 1_000);
         let key = FlowKey::new("a".into(), ("t".into(), 0), None, AttemptKind::LastRetry);
         (0..50 + failures).for_each(|n| assert!(flows.push(&key, reference(n))));
+        super::timeouts::await_first_probe(&mut flows);
         (0..failures).for_each(|second| fail_one(&mut flows, second));
 
         starts(&mut flows, 5..100) == 50

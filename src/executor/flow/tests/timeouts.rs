@@ -111,6 +111,7 @@ fn inherited_last_retries_speed_up_without_a_response_and_slow_down_after_failur
         flows.limits.breaker = BreakerSettings::default();
         let key = FlowKey::new("shop".into(), ("t".into(), 0), None, AttemptKind::LastRetry);
         (0..8).for_each(|seq| assert!(flows.push(&key, reference(seq))));
+        await_first_probe(&mut flows);
 
         let mut starts = Vec::new();
         for millis in (0..60_000).step_by(125) {
@@ -130,7 +131,15 @@ fn inherited_last_retries_speed_up_without_a_response_and_slow_down_after_failur
     assert_eq!(starts(Some(FAILURE)), [0, 1, 2, 4, 8, 16, 31, 46]);
 }
 
-/// Queues eight last retries that are past their `max_age`, on a node that knows nothing of their path.
+/// Lets inherited last retries wait for other attempts, so that the first may start at `NOW`.
+pub(super) fn await_first_probe(flows: &mut Flows) {
+    for millis in [500, 1] {
+        let earlier = NOW.1.saturating_sub(Duration::from_millis(millis));
+        assert!(flows.dequeue(earlier).is_none());
+    }
+}
+
+/// Queues eight last retries that are past their `max_age`, on a node that knows nothing of their origin.
 fn inherited_last_retries() -> Flows {
     let mut flows = flows(64, 4_096, 1_000);
     let key = FlowKey::new("shop".into(), ("t".into(), 0), None, AttemptKind::LastRetry);
@@ -141,7 +150,43 @@ fn inherited_last_retries() -> Flows {
         };
         assert!(flows.push(&key, retry));
     }
+
+    await_first_probe(&mut flows);
     flows
+}
+
+#[test]
+fn inherited_last_retries_start_once_another_attempt_has_reached_their_origin() {
+    for (feedback, expected) in [(SUCCESS, 1), (FAILURE, 1), (super::gates::UNREACHABLE, 0)] {
+        let mut flows = inherited_last_retries();
+        let other = FlowKey::new("mail".into(), ("t".into(), 1), None, AttemptKind::First);
+        assert!(flows.push(&other, reference(100)));
+
+        let earlier = NOW.1.saturating_sub(Duration::from_millis(1));
+        let (key, _, permit) = flows.dequeue(earlier).unwrap();
+        assert_eq!(key.kind, AttemptKind::First);
+        flows.release_permit(&key, permit, feedback, (NOW.0, earlier));
+
+        let now = if expected == 0 { NOW.1 } else { earlier };
+        assert_eq!(std::iter::from_fn(|| flows.dequeue(now)).count(), expected);
+    }
+}
+
+#[test]
+fn last_retry_is_inherited_if_it_was_due_before_its_origin_first_refused_a_connection() {
+    let starts_at_once = |due| {
+        let mut flows = flows(64, 4_096, 1_000);
+        assert!(flows.push(&key("shop", "t"), reference(0)));
+        let (first, _, permit) = flows.dequeue(NOW.1).unwrap();
+        flows.release_permit(&first, permit, super::gates::UNREACHABLE, NOW);
+
+        let last = FlowKey::new("shop".into(), ("t".into(), 0), None, AttemptKind::LastRetry);
+        assert!(flows.push(&last, reference(due)));
+        flows.dequeue(NOW.1).is_some()
+    };
+
+    assert!(!starts_at_once(NOW.0.0 - 1));
+    assert!(starts_at_once(NOW.0.0));
 }
 
 #[test]
