@@ -4,7 +4,7 @@
 //!
 //! * The request was certainly not processed. HTTP/2 guarantees this for a refused stream and for
 //!   streams above the last one named in a GOAWAY (RFC 9113, 8.7), which servers send on graceful
-//!   restart. It also holds if the connection had expired (`keep_alive.rs`).
+//!   restart. It also holds if the connection had expired (`keep_alive.rs`), or the request never got one.
 //! * The method is idempotent, and the server closed an idle pooled connection just as it was
 //!   reused (RFC 9110, 9.2.2).
 
@@ -16,6 +16,7 @@ use http::Method;
 use hyper_util::client::legacy::Error;
 
 use super::cause::{find_cause, socket_error};
+use super::connector::ConnectError;
 use super::keep_alive::{Expired, has_responded};
 
 /// Maximum number of resends of an unprocessed request. After that the attempt fails and normal
@@ -96,6 +97,15 @@ fn is_unprocessed(error: &Error) -> bool {
     };
     find_cause(error).is_some_and(refused)
         || find_cause(error).is_some_and(hyper::Error::is_canceled)
+        || has_lost_race_for_connection(error)
+}
+
+/// Returns whether the pool has given a request no connection, although neither connecting nor a handshake has failed.
+/// It drops all but one of the HTTP/2 connections that open together, and their requests may have missed that one.
+fn has_lost_race_for_connection(error: &Error) -> bool {
+    error.connect_info().is_none()
+        && find_cause::<ConnectError>(error).is_none()
+        && find_cause::<hyper::Error>(error).is_none()
 }
 
 /// Returns whether a reused connection was closed before it responded to this request.
@@ -113,4 +123,79 @@ fn is_stale_connection(error: &Error) -> bool {
     };
     let incomplete = find_cause(error).is_some_and(hyper::Error::is_incomplete_message);
     answered && (incomplete || find_cause(error).is_some_and(closed))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::Pin;
+    use std::task::{Context, Poll};
+
+    use hyper::rt::{Read, ReadBufCursor, Write};
+    use hyper_util::client::legacy::Client;
+    use hyper_util::client::legacy::connect::{Connected, Connection};
+    use hyper_util::rt::TokioExecutor;
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    /// An HTTP/2 connection whose handshake never ends.
+    struct Stalled;
+
+    impl Connection for Stalled {
+        fn connected(&self) -> Connected {
+            Connected::new().negotiated_h2()
+        }
+    }
+
+    impl Read for Stalled {
+        fn poll_read(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            _: ReadBufCursor<'_>,
+        ) -> Poll<io::Result<()>> {
+            Poll::Pending
+        }
+    }
+
+    impl Write for Stalled {
+        fn poll_write(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            _: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            Poll::Pending
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Pending
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Pending
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    #[allow(clippy::disallowed_methods)] // The clock is simulated.
+    async fn request_that_loses_the_race_for_an_http2_connection_is_resent() {
+        let seconds = Duration::from_secs;
+        let connector = tower::service_fn(move |_: http::Uri| {
+            Box::pin(async move {
+                sleep(seconds(10)).await;
+                Ok::<_, io::Error>(Stalled)
+            })
+        });
+        let client = Client::builder(TokioExecutor::new()).build::<_, String>(connector);
+        let send = async |start: u64, limit: u64| {
+            sleep(seconds(start)).await;
+            let response = client.get(http::Uri::from_static("https://shop.example/"));
+            timeout(seconds(limit), response).await
+        };
+
+        // The first request gives up its handshake while the others are connecting. The last then finds the second's.
+        let (_, _, last) = tokio::join!(send(0, 11), send(2, 20), send(3, 20));
+
+        let error = last.unwrap().unwrap_err();
+        assert!(Resends::default().should_resend(&error, &Method::POST, Duration::ZERO));
+    }
 }
