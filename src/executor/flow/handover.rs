@@ -254,3 +254,25 @@ impl Handover {
 fn pause_after(took: Duration) -> Duration {
     PAUSE_MAX.min(took / PAUSE_DIVISOR)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_yields_to_its_peers_only_while_connections_are_ignored() {
+        let millis = Duration::from_millis;
+        let mut handover = Handover {
+            ignores_until: millis(2_000),
+            ..Handover::default()
+        };
+
+        handover.yield_to_peers(millis(80), millis(1_000));
+        assert_eq!(handover.paused_until(), millis(1_010));
+
+        // Neither a success during the pause nor one after that time extends it.
+        handover.yield_to_peers(millis(80), millis(1_005));
+        handover.yield_to_peers(millis(80), millis(2_000));
+        assert_eq!(handover.paused_until(), millis(1_010));
+    }
+}

@@ -283,3 +283,33 @@ impl Flows {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::executor::flow::tests::SUCCESS;
+
+    #[test]
+    fn origin_may_be_full_without_a_crowd_once_a_path_has_been_turned_away_four_times() {
+        let is_full_after = |rejections| {
+            let (mut path, mut origin) = (Scope::default(), Scope::default());
+            (path.in_flight, origin.in_flight) = (1, 8);
+
+            let mut rejection = TargetFeedback {
+                status: 503,
+                ..SUCCESS
+            };
+            rejection.health.succeeded = Some(false);
+            rejection.health.has_capacity = Some(false);
+
+            let now = Duration::from_secs(1);
+            for _ in 0..rejections {
+                record_unaided(&mut path, &mut origin, &rejection, (Time(1_000), now));
+            }
+            may_be_full(&origin, now)
+        };
+
+        assert!(is_full_after(4));
+        assert!(!is_full_after(3));
+    }
+}

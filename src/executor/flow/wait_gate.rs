@@ -196,3 +196,25 @@ pub(super) fn is_blameless(path: &Scope, origin: &Scope) -> bool {
         && is_beside_backlog(path, origin)
         && !bugs::on(Bug::QuickPathCutForOthersQueue)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_that_usually_takes_under_25_ms_is_not_blamed_for_a_queue_beside_a_backlog() {
+        let is_blamed = |millis, has_backlog| {
+            let (mut path, mut origin) = (Scope::default(), Scope::default());
+            path.usual_latency.record(Duration::from_millis(millis));
+            if has_backlog {
+                origin.controller.throttle.add_backlog(Duration::ZERO);
+            }
+            !is_blameless(&path, &origin)
+        };
+
+        assert!(!is_blamed(24, true));
+
+        assert!(is_blamed(26, true));
+        assert!(is_blamed(24, false));
+    }
+}

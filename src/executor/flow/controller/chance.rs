@@ -171,4 +171,23 @@ mod tests {
         assert!(!is_ignored(true, 80.0));
         assert!(!is_ignored(false, 81.0));
     }
+
+    #[test]
+    fn lull_in_which_over_two_fifths_get_429s_is_not_put_down_to_chance() {
+        let is_load = |rejections, rejected| {
+            let mut chance = Chance::new(Duration::from_secs(10), false, Duration::ZERO);
+            chance.lulls = Sample {
+                sent: 100.0,
+                rejected,
+            };
+
+            chance.learn_from_lulls(rejections, Duration::from_secs(600));
+            chance.expected_share >= 1.0
+        };
+
+        assert!(is_load(Rejections::OwnRateLimit, 41.0));
+
+        assert!(!is_load(Rejections::OwnRateLimit, 39.0));
+        assert!(!is_load(Rejections::Errors, 41.0));
+    }
 }

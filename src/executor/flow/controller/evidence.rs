@@ -282,4 +282,19 @@ mod tests {
         assert!(is_believed(4, 119));
         assert!(!is_believed(4, 120));
     }
+
+    #[test]
+    fn member_recovers_only_by_succeeding_between_the_failures_of_others() {
+        let has_recovered = |others_fail_until: u32| {
+            let mut recovery = Recovery::default();
+            (1..=2 * RECOVERY_SUCCESSES).any(|second| {
+                let overloaded_at =
+                    Duration::from_millis(1_000 * u64::from(second.min(others_fail_until)) - 1);
+                recovery.on_success(Some(overloaded_at), Duration::from_secs(second.into()))
+            })
+        };
+
+        assert!(has_recovered(RECOVERY_SUCCESSES));
+        assert!(!has_recovered(RECOVERY_SUCCESSES - 1));
+    }
 }

@@ -232,3 +232,29 @@ impl Window {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::executor::flow::controller::full_queue::tests::result;
+
+    #[test]
+    fn window_stops_growing_once_a_high_latency_has_risen_by_half() {
+        let grows_at = |took| {
+            let mut window = Window::new(
+                &result(Signal::TimedOut, 10_000, 10_000),
+                Baseline::default(),
+            );
+            window.size = 10;
+            window.on_end(&result(Signal::Success, 100, 11_000), 9);
+            window.on_end(&result(Signal::Success, 2_000, 14_000), 10);
+
+            let before = window.size;
+            window.on_end(&result(Signal::Success, took, 18_000), before - 1);
+            window.size > before
+        };
+
+        assert!(grows_at(2_999));
+        assert!(!grows_at(3_000));
+    }
+}

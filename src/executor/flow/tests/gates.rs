@@ -269,6 +269,11 @@ fn run_of_rejections_spares_the_last_retries_of_other_paths_for_ten_seconds() {
     assert!(!is_spared(2, AttemptKind::LastRetry, 10));
     assert!(!is_spared(2, AttemptKind::Retry, 0));
     assert!(!is_spared(1, AttemptKind::LastRetry, 0));
+
+    // In a cluster, the other nodes may have filled the queue of the rejected path itself.
+    flows.gates.has_peers = true;
+    let own_retry = key(1, AttemptKind::LastRetry);
+    assert!(flows.is_crowded_out(&own_retry, &rejection, true, NOW.1));
 }
 
 #[test]

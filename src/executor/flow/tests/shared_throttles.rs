@@ -124,3 +124,20 @@ fn eighth_rejection_in_a_row_shows_an_empty_quota_if_others_have_ten_successes_a
     assert!(!is_out_of_quota(6, 10));
     assert!(!is_out_of_quota(7, 9));
 }
+
+#[test]
+fn rate_limits_of_many_applications_do_not_throttle_their_origin() {
+    let mut flows = flows(1_000, 1_000, 1_000);
+    for seq in 0..120 {
+        assert!(flows.push(&key(&format!("app{}", seq % 30), "t"), reference(seq)));
+    }
+    for (key, _, permit) in dequeue_all(&mut flows) {
+        flows.release_permit(&key, permit, THROTTLED, NOW);
+    }
+
+    (0..8).for_each(|seq| assert!(flows.push(&key("new", "t"), reference(200 + seq))));
+    assert_eq!(dequeue_all(&mut flows).len(), 8);
+
+    let origin = &flows.gates.scopes[&key("new", "t").origin()];
+    assert!(origin.controller.throttle.allowance(NOW.1).is_none());
+}

@@ -181,3 +181,83 @@ impl Throttle {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::executor::flow::controller::full_queue::tests::result;
+    use crate::executor::flow::controller::{Allowance, Standing};
+    use crate::executor::flow::target_feedback::Signal;
+
+    /// A member whose third delivery in flight gets a 429 under a shared throttle.
+    #[derive(Clone, Copy)]
+    struct Rejection {
+        job_millis: u64,
+        met_by_last_success: u32,
+        waiting: usize,
+        held: HeldAttempts,
+    }
+
+    const BUSY_POOL: Rejection = Rejection {
+        job_millis: 150,
+        met_by_last_success: 1,
+        waiting: 1,
+        held: HeldAttempts::All,
+    };
+
+    impl Rejection {
+        /// Returns the attempts whose concurrency the member then limits.
+        fn limited_attempts(self) -> Option<HeldAttempts> {
+            let (standing, now) = (Standing::of_task(AttemptKind::First), 2 * SECOND);
+            let mut throttle = Throttle::default();
+            let ticket = throttle.on_start(standing, Duration::ZERO);
+            throttle.on_end(
+                ticket,
+                &result(Signal::Success, self.job_millis, self.job_millis),
+            );
+            throttle.met_by_last_success = self.met_by_last_success;
+
+            let [.., ticket] = [(); 3].map(|()| throttle.on_start(standing, now));
+            let seen = Observation {
+                waiting: self.waiting,
+                ..result(Signal::RateLimited, 0, 2_000)
+            };
+            throttle.on_end(ticket, &seen);
+            throttle.adopt_limit(ticket, Duration::ZERO, self.held, &seen);
+
+            let is_limited = matches!(throttle.allowance(now), Some(Allowance::QueuePlaces(_)));
+            is_limited.then(|| throttle.held_attempts())
+        }
+    }
+
+    #[test]
+    fn concurrency_is_limited_only_for_a_backlog_of_slow_jobs_that_has_exceeded_its_last_success() {
+        assert_eq!(BUSY_POOL.limited_attempts(), Some(HeldAttempts::All));
+
+        let quick = Rejection {
+            job_millis: 149,
+            ..BUSY_POOL
+        };
+        let stray = Rejection {
+            met_by_last_success: 2,
+            ..BUSY_POOL
+        };
+        let light = Rejection {
+            waiting: 0,
+            ..BUSY_POOL
+        };
+        assert_eq!(
+            [quick, stray, light].map(Rejection::limited_attempts),
+            [None; 3]
+        );
+    }
+
+    #[test]
+    fn own_limit_spares_first_attempts_if_the_shared_one_has() {
+        let rejection = Rejection {
+            held: HeldAttempts::Retries,
+            ..BUSY_POOL
+        };
+        assert_eq!(rejection.limited_attempts(), Some(HeldAttempts::Retries));
+    }
+}

@@ -268,3 +268,28 @@ impl Limit {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_starts_prove_a_latency_only_if_there_are_enough_and_they_agree() {
+        let bound = |count: u32, spread: u64| {
+            let mut starts = LastStarts::default();
+            for index in 0..count {
+                let seconds = if index.is_multiple_of(2) {
+                    4 - spread
+                } else {
+                    4 + spread
+                };
+                starts.record(Duration::from_secs(seconds));
+            }
+            starts.lower_bound()
+        };
+
+        assert_eq!(bound(LAST_STARTS_MIN, 0), Duration::from_secs(4));
+        assert_eq!(bound(LAST_STARTS_MIN - 1, 0), Duration::ZERO);
+        assert!(bound(LAST_STARTS_MIN, 3) < Duration::from_secs(4));
+    }
+}
