@@ -327,8 +327,7 @@ impl Breaker {
             self.patient_until = now + PROBE_PATIENCE;
         }
 
-        let is_last_retry = standing.kind == AttemptKind::LastRetry;
-        if is_last_retry && settings.percent > 0 && !bugs::on(Bug::InheritedRetriesRush) {
+        if standing.kind == AttemptKind::LastRetry {
             self.takeover.on_last_retry(now);
         }
 

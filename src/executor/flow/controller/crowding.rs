@@ -42,11 +42,17 @@ pub(super) struct Crowding {
 }
 
 impl Crowding {
-    /// A retry that starts before the first result here was left behind by another node. The first success
-    /// releases all like it, even while this one is still running.
+    /// A retry that starts before the first result here was left behind by another node.
     #[inline]
     pub fn on_start(&mut self, kind: AttemptKind, now: Duration) {
-        if !self.has_result && kind.is_retry() && !bugs::on(Bug::TakeoverCostsAttempts) {
+        if !self.has_result && kind.is_retry() {
+            self.on_inherited_retry(now);
+        }
+    }
+
+    /// The first success releases all retries like this one, even while it is still waiting or running.
+    pub fn on_inherited_retry(&mut self, now: Duration) {
+        if !bugs::on(Bug::TakeoverCostsAttempts) {
             self.backlog_since.get_or_insert(now);
         }
     }

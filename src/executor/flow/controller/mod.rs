@@ -27,6 +27,7 @@ mod window;
 
 use std::time::Duration;
 
+use super::AttemptRef;
 use super::key::AttemptKind;
 use super::target_feedback::{SLOW, Signal};
 use crate::bugs::{self, Bug};
@@ -292,6 +293,12 @@ impl Controller {
     #[inline]
     pub fn admits_all(&self) -> bool {
         self.breaker.admits_all() && self.throttle.admits_all()
+    }
+
+    pub fn on_queued_last_retry(&mut self, retry: &AttemptRef, is_origin: bool, now: Duration) {
+        if self.breaker.takeover.on_queued(retry, is_origin, now) {
+            self.crowding.on_inherited_retry(now);
+        }
     }
 
     pub fn on_start(

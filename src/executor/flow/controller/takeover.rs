@@ -7,21 +7,24 @@ use std::time::Duration;
 use super::unanswered::Unanswered;
 use super::{Admission, Observation};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::AttemptRef;
 use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
-use crate::model::Time;
+use crate::model::Span;
 
 /// The bounds of the time between two inherited last retries. Within them, it doubles each time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Probes without a response may be long jobs, so their rate doubles every second, for this long.
 const RAMP_UP: Duration = Duration::from_secs(6);
-/// A receiver that has failed may hang now, so the rate rises only until this many are at stake.
+/// A receiver that keeps failing may hang now, so the rate rises only until this many are at stake.
 const RISKED_MAX: u32 = 30;
-/// That limit applies only after this many failures, because fewer may be the fault of their tasks.
+/// Fewer failures than this may be the fault of their tasks.
 const FAILURES_MIN: u32 = 3;
 /// A request that has not been refused by then has probably connected, so last retries stop waiting for it.
 const REFUSED_WITHIN: Duration = Duration::from_millis(500);
+/// A retry that is this overdue when it is queued has been held elsewhere.
+const INHERITED_FROM: Span = Span(1_000);
 /// For this long, any attempt that fails to connect stands in for a probe. Without a limit, a steady
 /// stream of new tasks would keep the last retries from ever ending.
 const OTHERS_PROBE_FOR: Duration = Duration::from_secs(60);
@@ -31,10 +34,9 @@ pub(in crate::executor::flow) enum Takeover {
     /// None of the scope's deliveries has ended, so a retry has had its earlier attempts elsewhere.
     #[default]
     Possible,
-    /// All have failed, the first at this time. The same holds for a retry that was due before.
-    FailingSince(Time),
     Probing(Box<Probes>),
-    Over,
+    /// After this many more failures in a row, the receiver may be down, and overdue last retries are probes too.
+    AfterFailures(u32),
 }
 
 impl Takeover {
@@ -62,34 +64,38 @@ impl Takeover {
         (!has_ramped_up).then(|| Admission::from_time(probes.next_start(), now))
     }
 
-    /// Delays an origin's first probe, so that an attempt with less at stake can stand in for it.
-    pub fn await_other_attempts(&mut self, due: Time, now: Duration) {
+    /// Takes note of a queued last retry, and returns whether it is the first that the scope has inherited.
+    pub fn on_queued(&mut self, retry: &AttemptRef, is_origin: bool, now: Duration) -> bool {
         let is_inherited = match self {
             Takeover::Possible => true,
-            Takeover::FailingSince(since) => due < *since,
-            Takeover::Probing(_) | Takeover::Over => false,
+            Takeover::AfterFailures(0) => retry.released_at.since(retry.at) >= INHERITED_FROM,
+            Takeover::AfterFailures(_) | Takeover::Probing(_) => false,
         };
-        if is_inherited {
-            *self = Takeover::probing_from(now + REFUSED_WITHIN);
+        if !is_inherited {
+            return false;
         }
-    }
 
-    fn probing_from(first_start: Duration) -> Takeover {
-        Takeover::Probing(Box::new(Probes {
+        // An attempt with less at stake may be about to stand in for the first probe.
+        let first_start = if is_origin && !bugs::on(Bug::LastRetryProbesFirst) {
+            now + REFUSED_WITHIN
+        } else {
+            now
+        };
+        *self = Takeover::Probing(Box::new(Probes {
             first_start,
             last_start: None,
             unanswered: Unanswered::default(),
             risked: 0,
             failures: 0,
-        }))
+        }));
+        true
     }
 
     pub fn on_last_retry(&mut self, now: Duration) {
-        if matches!(self, Takeover::Possible) {
-            *self = Takeover::probing_from(now);
-        }
-
         if let Takeover::Probing(probes) = self {
+            if probes.last_start.is_none() {
+                probes.first_start = now;
+            }
             probes.last_start = Some(now);
             probes.unanswered.on_start(now);
             probes.risked += u32::from(probes.unanswered.follows_failure());
@@ -107,17 +113,17 @@ impl Takeover {
         };
 
         match self {
-            _ if !is_failure => *self = Takeover::Over,
-            Takeover::Possible => *self = Takeover::FailingSince(seen.wall),
+            _ if !is_failure => *self = Takeover::AfterFailures(FAILURES_MIN),
+            Takeover::Possible => *self = Takeover::AfterFailures(0),
             Takeover::Probing(probes) => probes.on_failure(seen, is_narrowest),
-            Takeover::FailingSince(_) | Takeover::Over => {}
+            Takeover::AfterFailures(count) => *count = count.saturating_sub(1),
         }
     }
 }
 
 #[derive(Clone, Debug)]
 pub(in crate::executor::flow) struct Probes {
-    /// The earliest time for the first probe.
+    /// The start of the first probe, or the earliest time for it.
     first_start: Duration,
     /// The start of the latest probe, or of an attempt that has stood in for one.
     last_start: Option<Duration>,

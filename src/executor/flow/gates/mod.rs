@@ -24,7 +24,7 @@ use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::trials::Trials;
 use super::turns::{TurnRecord, Turns};
 use super::wait_limit::{Guest, KeyLatency, UsualLatency, WaitLimit, Witnesses};
-use super::{FlowKey, FlowLimits};
+use super::{AttemptRef, FlowKey, FlowLimits};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
 
@@ -179,14 +179,6 @@ impl Gates {
         giver: Option<ScopeId>,
         now: Duration,
     ) -> Option<Gate> {
-        if key.kind == AttemptKind::LastRetry
-            && limits.breaker.percent > 0
-            && !bugs::on(Bug::LastRetryProbesFirst)
-        {
-            let breaker = &mut self.scope_mut(key, key.origin()).controller.breaker;
-            breaker.takeover.await_other_attempts(due, now);
-        }
-
         let mut closed = None;
         let mut with_line = None;
         let mut visit = |id: GateId, admission: Admission| {
@@ -360,6 +352,27 @@ impl Gates {
                     .last_success
                     .is_some_and(|success| now < success.ended + PROGRESS_WINDOW)
         })
+    }
+
+    /// Tells a flow's scopes about its next attempt if that is a last retry, which they may have inherited.
+    pub fn watch_takeover(
+        &mut self,
+        key: &FlowKey,
+        next: &AttemptRef,
+        limits: &FlowLimits,
+        now: Duration,
+    ) {
+        if key.kind != AttemptKind::LastRetry
+            || limits.breaker.percent == 0
+            || bugs::on(Bug::InheritedRetriesRush)
+        {
+            return;
+        }
+
+        for id in key.scopes() {
+            let controller = &mut self.scope_mut(key, *id).controller;
+            controller.on_queued_last_retry(next, *id == key.origin(), now);
+        }
     }
 
     /// Returns whether the flow has last retries whose failures the scope has not seen.

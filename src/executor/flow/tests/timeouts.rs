@@ -173,20 +173,42 @@ fn inherited_last_retries_start_once_another_attempt_has_reached_their_origin() 
 }
 
 #[test]
-fn last_retry_is_inherited_if_it_was_due_before_its_origin_first_refused_a_connection() {
-    let starts_at_once = |due| {
+fn last_retries_are_inherited_if_they_arrive_a_second_late_while_their_path_is_failing() {
+    let started = |results: &[TargetFeedback], lateness| {
         let mut flows = flows(64, 4_096, 1_000);
-        assert!(flows.push(&key("shop", "t"), reference(0)));
-        let (first, _, permit) = flows.dequeue(NOW.1).unwrap();
-        flows.release_permit(&first, permit, super::gates::UNREACHABLE, NOW);
+        for feedback in results {
+            assert!(flows.push(&key("shop", "t"), reference(0)));
+            let (first, _, permit) = flows.dequeue(NOW.1).unwrap();
+            flows.release_permit(&first, permit, *feedback, NOW);
+        }
 
         let last = FlowKey::new("shop".into(), ("t".into(), 0), None, AttemptKind::LastRetry);
-        assert!(flows.push(&last, reference(due)));
-        flows.dequeue(NOW.1).is_some()
+        for seq in 0..8 {
+            let retry = AttemptRef {
+                released_at: Time(seq + lateness),
+                ..reference(seq)
+            };
+            assert!(flows.push(&last, retry));
+        }
+        dequeue_all(&mut flows).len()
     };
 
-    assert!(!starts_at_once(NOW.0.0 - 1));
-    assert!(starts_at_once(NOW.0.0));
+    assert_eq!(started(&[FAILURE], 1_000), 1);
+    assert_eq!(started(&[FAILURE], 999), 8);
+    assert_eq!(started(&[SUCCESS, FAILURE, FAILURE, FAILURE], 1_000), 1);
+    assert_eq!(started(&[SUCCESS, FAILURE, FAILURE], 1_000), 8);
+}
+
+#[test]
+fn inherited_last_retries_still_probe_one_by_one_after_another_attempt_of_their_path_has_failed() {
+    let mut flows = inherited_last_retries();
+    assert!(flows.push(&retries("shop", "t"), reference(100)));
+
+    let earlier = NOW.1.saturating_sub(Duration::from_millis(1));
+    let (key, _, permit) = flows.dequeue(earlier).unwrap();
+    flows.release_permit(&key, permit, FAILURE, (NOW.0, earlier));
+
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [0]);
 }
 
 #[test]
