@@ -121,6 +121,8 @@ macro_rules! with_flow_control_bugs {
         OnlyLastRetriesProbeTakeover = "only-last-retries-probe-takeover",
         /// Seeded bug: after a failover, a last retry probes before the attempts that are queued with it.
         LastRetryProbesFirst = "last-retry-probes-first",
+        /// Seeded bug: URLs without ids are never told apart if their names are hashed to the same path class.
+        NamedUrlsShareFate = "named-urls-share-fate",
         /// Seeded bug: one quick response stalls a concurrency limit whose tasks need over half their timeout.
         FlatLatencyTakenForQueue = "flat-latency-taken-for-queue",
         /// Seeded bug: a concurrency limit grows past the size at which slow jobs have just timed out.

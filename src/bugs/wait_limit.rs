@@ -93,6 +93,8 @@ macro_rules! with_wait_limit_bugs {
         SlowStreamFloodsQueue = "slow-stream-floods-queue",
         /// Seeded bug: a stall of the first backlog goes unnoticed until it has sent a request behind the second.
         EarlyStallIgnored = "early-stall-ignored",
+        /// Seeded bug: a new path that has never had to wait is held when a backlog slows down long after its arrival.
+        NewcomerBlamedForLaterSlowdown = "newcomer-blamed-for-later-slowdown",
         /// Seeded bug: a second backlog stays held although it does not slow the first one down.
         NewcomerIsNeverReleased = "newcomer-is-never-released",
         /// Seeded bug: a batch that fits into the slots is held for as long as a second backlog.

@@ -158,7 +158,10 @@ impl Flows {
             return;
         };
         match signal {
-            Signal::Success => limit.on_success(ending, feedback.timeout, guest),
+            Signal::Success => {
+                limit.release_if_unrelated(&origin.witnesses, now);
+                limit.on_success(ending, feedback.timeout, guest);
+            }
             Signal::TimedOut => limit.on_timeout(ending, is_overtaken),
             _ => limit.on_error(ending),
         }
@@ -275,5 +278,32 @@ mod tests {
         ] {
             assert!(!is_loopback(origin), "{origin}");
         }
+    }
+
+    #[test]
+    fn light_path_is_not_cut_for_a_guest_with_slow_jobs() {
+        let millis = Duration::from_millis;
+        let is_cut = |own_job, guest_job| {
+            let key = FlowKey::new(
+                "shop".into(),
+                ("t".into(), 0),
+                None,
+                super::super::AttemptKind::First,
+            );
+            let mut origin = Scope::default();
+            origin.guest = Some(Guest {
+                path: ScopeId(1),
+                started: Duration::ZERO,
+                took: millis(2_000),
+                fastest: millis(guest_job),
+                usual: None,
+            });
+            guest_for(&key, &Scope::default(), &origin, millis(own_job)).is_some()
+        };
+
+        assert!(!is_cut(24, 250));
+
+        assert!(is_cut(25, 250));
+        assert!(is_cut(24, 249));
     }
 }

@@ -259,6 +259,16 @@ impl WaitLimit {
         self.newcomer = None;
     }
 
+    /// Releases a newcomer that has not slowed down the witnesses, even if none of its tasks waits. Otherwise it would be
+    /// blamed for whatever slows them down later.
+    pub fn release_if_unrelated(&mut self, witnesses: &Witnesses, now: Duration) {
+        self.newcomer.take_if(|newcomer| {
+            newcomer.judge(witnesses, now) == Verdict::OwnWorkers
+                && !bugs::on(Bug::NewcomerBlamedForLaterSlowdown)
+                && !bugs::on(Bug::NewcomerIsNeverReleased)
+        });
+    }
+
     /// Ends the hold without a verdict, for when no other backlog is left to give one.
     pub fn release_newcomer(&mut self) {
         self.newcomer = None;
