@@ -28,7 +28,7 @@ impl ExecutorContext {
     /// permit is available immediately, and queues the rest.
     pub fn dispatch_due(self: &Arc<Self>, due: Vec<AttemptRef>) {
         let generation = self.lock().policy_generation;
-        let found = self.prepare(due.into_iter().map(|r| (None, r)).collect());
+        let mut found = self.prepare(due.into_iter().map(|r| (None, r)).collect());
         let view = self.cluster_view_for(found.iter().flatten().map(Box::as_ref));
         // Declare this before taking the lock, so that it is dropped after the lock is released. It
         // holds `AttemptSlot`s, whose `Drop` takes the same lock.
@@ -37,7 +37,11 @@ impl ExecutorContext {
         let now = self.clock.steady();
 
         // All are counted first, so that even the first tasks of a burst can get the flow of their URL.
-        for prepared in found.iter().flatten() {
+        let mut url_keys = SharedKeys::default();
+        for prepared in found.iter_mut().flatten() {
+            if let Some(url) = core.flows.separate_named_url(&prepared.key) {
+                prepared.key = url_keys.share(url);
+            }
             core.flows.count_due(&prepared.key, now);
         }
 

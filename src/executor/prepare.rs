@@ -39,7 +39,7 @@ pub(super) struct SharedKeys {
 impl SharedKeys {
     pub fn share(&mut self, key: FlowKey) -> Arc<FlowKey> {
         match &self.latest {
-            Some(shared) if shared.is_same_flow(&key) => shared.clone(),
+            Some(shared) if shared.is_interchangeable(&key) => shared.clone(),
             _ => self.latest.insert(Arc::new(key)).clone(),
         }
     }
@@ -167,12 +167,11 @@ fn flow_key(
     kind: AttemptKind,
 ) -> FlowKey {
     let mut example_url = None;
-    let mut id_hash = None;
+    let mut url = None;
     let target = match spec.map(|spec| &spec.target) {
         Some(Target::Http(http)) => {
-            let url = NormalizedUrl::parse(&http.url);
+            let url = url.insert(NormalizedUrl::parse(&http.url));
             example_url = Some(url.as_str().into());
-            id_hash = url.id_hash();
             (url.origin().into(), url.path_class())
         }
         target => (target.and_then(target_of).unwrap_or_default().into(), 0),
@@ -195,9 +194,12 @@ fn flow_key(
 
     let mut key = FlowKey::new(sender, target, endpoint, kind);
     key.example_url = example_url;
-    match id_hash {
+    let Some(url) = url else {
+        return key;
+    };
+    match url.id_hash() {
         Some(id_hash) => key.for_url(id_hash),
-        None => key,
+        None => key.with_named_url(url.as_str()),
     }
 }
 

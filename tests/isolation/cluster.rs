@@ -347,6 +347,8 @@ fn submit(index: usize, stream: &Stream, task: u64) -> Submit {
     let mut url = format!("{}/a{path}/b{path}/c{path}", origin(stream));
     if stream.has_ids {
         url += &format!("/{:06}", stream.key(task));
+    } else if stream.has_names {
+        url += &format!("/shop{}", stream.key(task));
     }
 
     let http = Http {

@@ -129,6 +129,11 @@ fn tenants_that_are_down_do_not_throttle_their_path_class() {
 }
 
 #[test]
+fn tenants_with_names_do_not_delay_those_that_share_their_path_class() {
+    check_seeds(4, tenants::check_named_tenants);
+}
+
+#[test]
 fn quiet_tenant_does_not_wait_for_a_mailing_to_several_others() {
     check_seeds(6, tenants::check_mailing_to_several_tenants);
 }
@@ -813,6 +818,9 @@ fn crowding_ends_soon_after_an_outage() {
 #[test]
 fn inherited_retries_do_not_die_in_a_crowd() {
     check_seeds(6, crowding::check_failover_during_a_mailing);
+
+    // In these seeds, first attempts are rejected while the last retries wait for them to probe.
+    replay_seeds(&[32, 56], crowding::check_failover_during_a_mailing);
 }
 
 #[test]
@@ -1488,4 +1496,9 @@ fn trickle_with_workers_of_its_own_is_on_time_beside_a_long_queue() {
 #[test]
 fn keys_with_workers_of_their_own_are_on_time_beside_a_long_queue() {
     check_seeds(3, second_mailing::check_keys_with_workers_of_their_own);
+}
+
+#[test]
+fn new_path_is_not_blamed_for_a_later_slowdown_of_a_mailing() {
+    check_seeds(2, second_mailing::check_batch_after_slowdown_of_mailing);
 }

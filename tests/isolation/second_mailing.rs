@@ -10,6 +10,8 @@ use crate::unequal_backends::count_timeouts;
 use crate::workload::*;
 
 const WORKERS: u64 = 6;
+/// Orders wait for seconds behind slow jobs. More frequent ones would take their share of the origin's slots.
+const RARE_ORDERS_INTERVAL: u64 = 970;
 
 /// Returns a mailing with jobs of `first` ms, a later one with jobs of about `second` ms, and orders.
 fn mailings(case: &mut Case, first: u64, second: u64) -> [Stream; 3] {
@@ -88,6 +90,35 @@ pub fn check_trickle_with_workers_of_its_own(case: &mut Case) -> Verdict {
     require_on_time(&tasks[1])
 }
 
+/// A path with workers of its own sends a few tasks, and a batch after the mailing has become slower by itself.
+pub fn check_batch_after_slowdown_of_mailing(case: &mut Case) -> Verdict {
+    let [mut mailing, mut first, mut orders] = mailings(case, 100, 2 * SECOND);
+    let start = first.period.start;
+    mailing.latency = Latency::Slowing {
+        from: start + 3 * SECOND,
+        before: 100,
+        longest: case.pick(&[600, 900]),
+    };
+    orders.interval = RARE_ORDERS_INTERVAL;
+    first.capacity = None;
+    first.batch = 5;
+
+    let trickle = Stream {
+        period: start + 2_500..start + 10 * SECOND,
+        interval: SECOND,
+        batch: 1,
+        ..first.clone()
+    };
+    let batch = Stream {
+        period: start + 10 * SECOND..start + 10 * SECOND + 1,
+        batch: case.pick(&[12, 20]),
+        ..first.clone()
+    };
+
+    let tasks = run(case, [mailing, batch, first, trickle, orders], 1);
+    require_on_time(&tasks[1])
+}
+
 /// It fits into the slots, but is more than the workers can serve before the timeout.
 pub fn check_small_mailing(case: &mut Case) -> Verdict {
     let mut streams = mailings(case, 100, 2 * SECOND);
@@ -98,6 +129,7 @@ pub fn check_small_mailing(case: &mut Case) -> Verdict {
 /// Under a hold, its tasks would soon exceed the slots, although it needs only half of them.
 pub fn check_stream_with_workers_of_its_own(case: &mut Case) -> Verdict {
     let mut streams = mailings(case, SECOND, 300);
+    streams[2].interval = RARE_ORDERS_INTERVAL;
     streams[1].capacity = None;
     streams[1].period.end += 20 * SECOND;
     streams[1].interval = 10;
@@ -133,6 +165,7 @@ pub fn check_mailing_with_workers_of_its_own(case: &mut Case) -> Verdict {
 pub fn check_batch_with_workers_of_its_own(case: &mut Case) -> Verdict {
     let (latency, batch) = case.pick(&[(3 * SECOND, 12), (40, 150)]);
     let mut streams = mailings(case, SECOND, latency);
+    streams[2].interval = RARE_ORDERS_INTERVAL;
     streams[1].capacity = None;
     streams[1].batch = batch;
 

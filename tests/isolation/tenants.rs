@@ -51,6 +51,35 @@ pub fn check_down_tenants(case: &mut Case) -> Verdict {
     require_isolation(case, alone, down, SECOND)
 }
 
+/// So many tenants with names in their URLs fail that some share a path class with a healthy one.
+pub fn check_named_tenants(case: &mut Case) -> Verdict {
+    // The healthy ones send often enough for every node to have seen each of them succeed.
+    let first = case.below(800);
+    let healthy = Stream {
+        has_names: true,
+        keys: first..first + 30,
+        interval: 40,
+        attempts: 3,
+        ..Stream::healthy(SECOND..90 * SECOND)
+    };
+    let alone = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![healthy.clone()],
+        endpoint: None,
+        duration: 2 * MINUTE,
+    };
+
+    let tenants = case.pick(&[30, 60]);
+    let down = Stream {
+        keys: first + 30..first + 30 + tenants,
+        period: 30 * SECOND..90 * SECOND,
+        interval: 2 * SECOND / tenants,
+        fault: lasting(Failure::Status(case.pick(&[429, 500, 503]))),
+        ..healthy
+    };
+    require_isolation(case, alone, down, SECOND)
+}
+
 /// Sends a mailing tenant by tenant, to a receiver that is slow or limits the rate of each. None of them has a
 /// large share of it.
 pub fn check_mailing_to_several_tenants(case: &mut Case) -> Verdict {

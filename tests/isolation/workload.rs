@@ -42,6 +42,8 @@ pub struct Stream {
     pub paths: Range<u64>,
     /// Whether the task's key is also an id at the end of its path, which does not change the class.
     pub has_ids: bool,
+    /// Whether it is a name there instead. Different names share a class only by chance.
+    pub has_names: bool,
     /// The tasks use these keys in turn.
     pub keys: Range<u64>,
     pub period: Range<u64>,
@@ -73,6 +75,7 @@ impl Stream {
             host: 0,
             paths: 0..1,
             has_ids: false,
+            has_names: false,
             keys: 0..1,
             period,
             interval: SECOND,

@@ -165,6 +165,8 @@ pub struct FlowKey {
     pub(super) hash: FlowHash,
     scopes: [ScopeId; SCOPES_MAX],
     class: ScopeId,
+    /// The scope that a URL without an id gets if it shares its class with another.
+    pub(super) named_url: Option<ScopeId>,
     /// The scopes of the configured limits, which span paths. Only for an endpoint with limits.
     pub(super) limited_endpoint: Option<ScopeId>,
     pub(super) limited_key: Option<ScopeId>,
@@ -218,6 +220,7 @@ impl FlowKey {
             key: key.map(Arc::from),
             kind,
             class: ScopeId(path),
+            named_url: None,
             scopes: [narrowest, path, sender, origin].map(ScopeId),
             limited_endpoint: of_endpoint.filter(|_| is_limited).map(ScopeId),
             limited_key: of_key.filter(|_| is_limited).map(ScopeId),
@@ -235,6 +238,21 @@ impl FlowKey {
         self.with_path(url)
     }
 
+    /// Records which URL without an id the flow is for. Names are hashed to few values, so it may not be the only one of its
+    /// path class.
+    pub fn with_named_url(mut self, url: &str) -> FlowKey {
+        if self.key.is_none() {
+            self.named_url = Some(ScopeId(xxh3_64_with_seed(url.as_bytes(), self.class.0)));
+        }
+        self
+    }
+
+    /// Moves the flow to another path class.
+    pub(super) fn with_class(mut self, class: ScopeId) -> FlowKey {
+        self.class = class;
+        self.with_path(class.0)
+    }
+
     /// The inverse of [`FlowKey::for_url`].
     pub(super) fn for_class(&self) -> FlowKey {
         self.clone().with_path(self.class.0)
@@ -249,7 +267,9 @@ impl FlowKey {
         }
     }
 
-    fn with_path(mut self, path: u64) -> FlowKey {
+    pub(super) fn with_path(mut self, path: u64) -> FlowKey {
+        self.named_url = None;
+
         let narrowest = mix(0, path);
         self.scopes[..2].copy_from_slice(&[narrowest, path].map(ScopeId));
         self.hash = FlowHash::new(narrowest, self.endpoint.as_deref(), self.kind);
@@ -259,6 +279,11 @@ impl FlowKey {
     /// Unlike `==`, ignores the example URL.
     pub fn is_same_flow(&self, other: &FlowKey) -> bool {
         self.hash == other.hash
+    }
+
+    /// Returns whether either key can stand in for the other.
+    pub fn is_interchangeable(&self, other: &FlowKey) -> bool {
+        self.is_same_flow(other) && self.named_url == other.named_url
     }
 
     /// Returns the flow's scopes, the narrowest first.

@@ -44,11 +44,10 @@ impl ExecutorContext {
             let name = prepared.handler().unwrap_or_default().to_owned();
             return Err(AttemptRejection::NoHandler { name });
         }
-        if prepared.key.own_url().is_some() {
-            let key = FlowKey::clone(&prepared.key);
-            let now = self.clock.steady();
-            prepared.key = Arc::new(self.lock().flows.current_flow(key, now));
-        }
+
+        let key = FlowKey::clone(&prepared.key);
+        let now = self.clock.steady();
+        prepared.key = Arc::new(self.lock().flows.current_flow(key, now));
 
         let routing = self.routing(&prepared);
         let has_alternatives = routing == Routing::AnyNode && self.may_rotate(&prepared, routing);

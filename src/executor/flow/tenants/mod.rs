@@ -12,6 +12,7 @@
 
 mod culprits;
 mod failing_class;
+mod names;
 mod recently_used;
 mod records;
 
@@ -105,6 +106,7 @@ impl Flows {
 
     /// Returns the flow that a new attempt would join, given that of its URL.
     pub fn current_flow(&self, key: FlowKey, now: Duration) -> FlowKey {
+        let key = self.flow_of_named_url(&key).unwrap_or(key);
         if key.own_url().is_none() || self.has_own_flow(&key, now) {
             key
         } else {
@@ -114,9 +116,11 @@ impl Flows {
 
     /// Like [`Flows::current_flow`], but first searches the queues for an attempt of task `seq`.
     pub fn locate(&self, key: FlowKey, seq: Seq, now: Duration) -> FlowKey {
+        let key = self.flow_of_named_url(&key).unwrap_or(key);
         if key.own_url().is_none() {
             return key;
         }
+
         let is_queued_in = |key: &FlowKey| {
             let flow = self.flows.get(&key.hash);
             flow.is_some_and(|flow| flow.queue.iter().any(|attempt| attempt.id.0 == seq))

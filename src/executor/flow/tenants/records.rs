@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::culprits::Culprits;
+use super::names::Names;
 use crate::bugs::{self, Bug};
 use crate::executor::flow::key::{AttemptKind, ScopeId};
 use crate::executor::flow::recent::Recent;
@@ -162,6 +163,7 @@ pub(super) struct ClassRecord {
     /// The URLs that have been set apart because they dominated the class.
     pub dominant: Vec<ScopeId>,
     pub culprits: Culprits,
+    pub names: Names,
     due: Recent,
     seen_urls: SeenUrls,
     last_success_of_any: Option<Duration>,
@@ -300,5 +302,21 @@ impl ClassRecord {
         if !kind.is_retry() {
             self.failure_rate += (f64::from(!is_success) - self.failure_rate) / RATE_SAMPLES;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn run_of_one_url_does_not_dominate_a_queue_that_is_over_four_times_as_long() {
+        let (mut class, mut record) = (ClassRecord::default(), UrlRecord::default());
+        for _ in 0..16 {
+            class.count_due(ScopeId(1), &mut record, AttemptKind::First, DUE_PERIOD);
+        }
+
+        assert!(class.is_dominated_by(&record, 64, DUE_PERIOD));
+        assert!(!class.is_dominated_by(&record, 65, DUE_PERIOD));
     }
 }
