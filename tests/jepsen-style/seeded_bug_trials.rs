@@ -32,8 +32,8 @@ enum Detector {
     Tests(&'static str),
     /// Scripted simulator tests, selected by name.
     Scenario(&'static str),
-    /// One test of the isolation check, with the seeds that CI runs.
-    IsolationTest(&'static str),
+    /// One test of the isolation check, with one seed or else with those that CI runs.
+    IsolationTest(&'static str, Option<&'static str>),
     /// The whole isolation check, with ten times as many.
     Isolation,
     /// Simulator runs: the number of seeds, and the seconds of workload and faults per seed.
@@ -159,11 +159,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::OverloadIgnored
         | Bug::MinorityThrottles
         | Bug::UselessThrottleKept
-        | Bug::FloodedLullTakenForChance
         | Bug::UrlsWaitInOneLine
         | Bug::HealthyUrlSharesRateLimit
         | Bug::QuietUrlWaitsForRound
-        | Bug::RecoveredMemberStaysThrottled
         | Bug::QueueingIgnored
         | Bug::SlotsNotShared
         | Bug::DemandForgotten
@@ -171,22 +169,16 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RetriesStayOnNode
         | Bug::RetriesFillWindow
         | Bug::NewUrlStaysInClass
-        | Bug::LateBurstLosesLastRetries
         | Bug::UrlLeavesAttemptsBehind
-        | Bug::DominantUrlStaysInClass
         | Bug::HealthyUrlStaysInClass
         | Bug::UrlsShareWindow
         | Bug::BucketsTakeAllCredit
         | Bug::SamePathsKeepProbing
-        | Bug::OwnLimitHoldsFirstAttempts
-        | Bug::UrlRejoinsBeforeItsRetries
-        | Bug::BacklogSplitsClass
         | Bug::FailingUrlStartsAfresh
         | Bug::HopelessUrlStaysInClass
         | Bug::ClassKeepsFailuresOfUrlsApart
         | Bug::BypassingUrlsBlameOrigin
         | Bug::BusyTenantTakenForDown
-        | Bug::FewFailingUrlsHoldNewOnes
         | Bug::FailingUrlsTakeAllProbes
         | Bug::RareSuccessesIgnored
         | Bug::EarlierSuccessesIgnored
@@ -195,13 +187,11 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FewErrorsThrottle
         | Bug::HealthyHeldWithFew
         | Bug::OnlyOldestProbe
-        | Bug::ApplicationsShareRate
         | Bug::RetriesThrottleFirstAttempts
         | Bug::LaterRequestsCountAsSuccesses
         | Bug::SlowNodesStaySlow
         | Bug::ConcurrencyForgotten
         | Bug::HungProbesBlock
-        | Bug::RateLimitTakenForChance
         | Bug::RateLimitOvershot
         | Bug::PeersNotShared
         | Bug::AcceptQueueIgnored
@@ -219,7 +209,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::ApplicationsTakeLastSlot
         | Bug::BrokenBackendsThrottle
         | Bug::BrokenBackendsHoldRetries
-        | Bug::PartialRecoveryIgnored
         | Bug::OwnSlotsTakenForDemand
         | Bug::IdleThrottleKept
         | Bug::LongJobFillsWindow
@@ -231,6 +220,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::LongProbesStaySpaced
         | Bug::OnlyLastRetriesProbeTakeover
         | Bug::LastRetryProbesFirst
+        | Bug::NamedUrlsShareFate
         | Bug::FlatLatencyTakenForQueue
         | Bug::PoolSizeForgotten
         | Bug::HangsTakenForFullPool
@@ -270,8 +260,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::SingleNodeAwaitsPeers
         | Bug::StarvedNodeFloodsAgain
         | Bug::FullListenQueueCostsAttempts
-        | Bug::FullListenQueueIgnored
-        | Bug::FewIgnoredSlowDown
         | Bug::PlacesNotHandedOver
         | Bug::SilentHostTakenForListenQueue
         | Bug::SlowdownsCompound
@@ -280,7 +268,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::OwnErrorsTakenForCrowding
         | Bug::PauseOutlastsHandover
         | Bug::BacklogGetsNoPlaces
-        | Bug::OnlyCrowdsHandOver
         | Bug::PoolTakenForRateLimit
         | Bug::PausesFollowEachOther
         | Bug::TurnsNotHandedOver
@@ -297,8 +284,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::BusyPathAwaitsTurns
         | Bug::OwnBurstsTakeTurns
         | Bug::LargePoolKeptHalfEmpty
-        | Bug::SpacedFloodGoesOn
-        | Bug::RateLimitTakenForPool
         | Bug::UnprovenPoolGrows
         | Bug::OrderedKeysAwaitPlaces
         | Bug::WaitsForPlacesAddUp
@@ -308,7 +293,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::WholeBatchIsTrial
         | Bug::OwnWorkersUnnoticed
         | Bug::BacklogIgnoresGuests
-        | Bug::StuckRequestsFillWaitLimit
         | Bug::KeyedBacklogTakenForGuest
         | Bug::BacklogFillsReceiversQueue
         | Bug::UselessWaitLimitKept
@@ -324,34 +308,26 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::NewcomerFloodsQueue
         | Bug::HangingKeyShowsQueue
         | Bug::PunctualKeyIsLimited
-        | Bug::GrowingQueueHidesCut
         | Bug::CommonQueueSparesKeys
-        | Bug::EveryNewKeyIsExempt
         | Bug::QuickBatchTakenForBacklog
         | Bug::StreamOfTasksFloodsQueue
         | Bug::NewcomerIsNeverReleased
         | Bug::NewcomerOnTimeIsHeld
-        | Bug::QuickNewcomerIsHeld
         | Bug::FollowerHeldToWeakestReceiver
         | Bug::LimitedBacklogStaysOnNode
         | Bug::HelperFillsReceiversQueue
         | Bug::FullNodesOfferedWholeBacklog
-        | Bug::PastQueueCutsSlowJobs
-        | Bug::CutThatEndsTimeoutsIsUndone
         | Bug::PassesHideEffectOfCut
         | Bug::TimeoutsHideSmallCut
         | Bug::ProbesLengthenQueue
         | Bug::FrequentTimeoutsShowNoQueue
         | Bug::GuestDelayUnconfirmed
-        | Bug::QuickPathCutForOthersQueue
         | Bug::WaitLimitSharedAcrossReceivers
         | Bug::SampleLacksSlowBackend
-        | Bug::WaitLimitRecoversSlowly
         | Bug::WeakBackendTakenForAcceptQueue
         | Bug::NodesKeepOverflowingQueue
         | Bug::SlowerJobsKeepWaitLimit
         | Bug::RisingLatencyIgnored
-        | Bug::QuickPathCutForSlowOne
         | Bug::MisjudgedCutNotRepeated
         | Bug::QuickBackendHidesQueue
         | Bug::VariedJobsTakenForQueue
@@ -359,31 +335,23 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FillingQueueEndsWaitLimit
         | Bug::WaitLimitOutgrowsSlowBackend
         | Bug::BurstToppedUpPastTimeout
-        | Bug::BurstRepeatedAfterTimeouts
-        | Bug::QuickGuestsIgnored
         | Bug::UsualLatencyUnknown
         | Bug::SmallCutEndsWaitLimit
         | Bug::FirstCutAwaitsSample
-        | Bug::HangsTakenForQueue
-        | Bug::SlowGuestsShowNoQueue
         | Bug::LoneGuestRisksRejection
         | Bug::BusyPoolTakenForQuota
         | Bug::OwnLimitsShareThrottle
         | Bug::LowestLimitHoldsAll
         | Bug::ThrottledMembersGoFirst
-        | Bug::OneNodeKeepsListenQueue
         | Bug::QueueBoundOutgrowsNeighbours
         | Bug::HealthyEndpointLeavesRoom
         | Bug::NewTenantGetsOwnLimit
-        | Bug::StrayRejectionBoundsTenant
-        | Bug::QuickJobsLeaveSharedRate
         | Bug::TenantsGetOnlyRates
         | Bug::SharedRateHoldsSlowJobs
         | Bug::EmptyQuotaHoldsAll
         | Bug::BrokenPathGetsRoom
         | Bug::BacklogAwaitsLongGuests
         | Bug::OutageTakenForCollisions
-        | Bug::DrainedQueueTakenForRateLimit
         | Bug::BurstKillsTasksOfOtherPaths
         | Bug::FloodResumesAfterTrial
         | Bug::FloodOfKeysIgnored
@@ -399,8 +367,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FailedTrialRepeated
         | Bug::HungLastRetriesRampUp
         | Bug::BriefErrorsRemembered
-        | Bug::HelpfulThrottleReleased
-        | Bug::QueueTakenForSlowTasks
         | Bug::BacklogAwaitsDeaths
         | Bug::TrialIgnoresPeers
         | Bug::TrialIgnoresQueue
@@ -409,7 +375,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FlowsTakeTurnsForTenants
         | Bug::OneRequestASecondIsTooMany
         | Bug::SlowTenantsTakeLargeSteps
-        | Bug::JointRateHoldsNewBacklog
         | Bug::JointRateIgnoresSmallLead
         | Bug::SlowStartFloodsRateLimit
         | Bug::OrderedKeysRunUnthrottled
@@ -424,11 +389,49 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::SlowTenantsHoldAll
         | Bug::TenantsGiveNoTurns
         | Bug::TenantsCollide
-        | Bug::LightTenantGetsOwnConcurrency
         | Bug::EmptyQuotaDrainsSharedRate
         | Bug::SlowStreamFloodsQueue
         | Bug::EarlyStallIgnored
+        | Bug::NewcomerBlamedForLaterSlowdown
         | Bug::RefusalUnnoticed => &[Isolation],
+        // No seed of the isolation check is known to catch these.
+        Bug::ApplicationsShareRate
+        | Bug::BacklogSplitsClass
+        | Bug::BurstRepeatedAfterTimeouts
+        | Bug::CutThatEndsTimeoutsIsUndone
+        | Bug::DominantUrlStaysInClass
+        | Bug::DrainedQueueTakenForRateLimit
+        | Bug::EveryNewKeyIsExempt
+        | Bug::FewFailingUrlsHoldNewOnes
+        | Bug::FewIgnoredSlowDown
+        | Bug::FloodedLullTakenForChance
+        | Bug::FullListenQueueIgnored
+        | Bug::GrowingQueueHidesCut
+        | Bug::HangsTakenForQueue
+        | Bug::HelpfulThrottleReleased
+        | Bug::JointRateHoldsNewBacklog
+        | Bug::LateBurstLosesLastRetries
+        | Bug::LightTenantGetsOwnConcurrency
+        | Bug::OneNodeKeepsListenQueue
+        | Bug::OnlyCrowdsHandOver
+        | Bug::OwnLimitHoldsFirstAttempts
+        | Bug::PartialRecoveryIgnored
+        | Bug::PastQueueCutsSlowJobs
+        | Bug::QueueTakenForSlowTasks
+        | Bug::QuickGuestsIgnored
+        | Bug::QuickJobsLeaveSharedRate
+        | Bug::QuickPathCutForOthersQueue
+        | Bug::QuickPathCutForSlowOne
+        | Bug::RateLimitTakenForChance
+        | Bug::RateLimitTakenForPool
+        | Bug::RecoveredMemberStaysThrottled
+        | Bug::SlowGuestsShowNoQueue
+        | Bug::SpacedFloodGoesOn
+        | Bug::StrayRejectionBoundsTenant
+        | Bug::StuckRequestsFillWaitLimit
+        | Bug::UrlRejoinsBeforeItsRetries
+        | Bug::WaitLimitRecoversSlowly
+        | Bug::QuickNewcomerIsHeld => &[Tests("executor::flow")],
         // In the models, other conditions for a trial fail first.
         Bug::OutageStartsTrial | Bug::ShortBacklogGetsTrial => {
             &[Tests("executor::flow::controller::trial_schedule")]
@@ -480,10 +483,14 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
 }
 
 /// Returns names of bugs, each with a test that is known to catch it. The whole isolation check takes an hour.
-fn known_isolation_tests() -> impl Iterator<Item = (&'static str, &'static str)> {
+fn known_isolation_tests() -> impl Iterator<Item = (&'static str, Detector)> {
     let lines = include_str!("../isolation/seeded_bugs.txt").lines();
     let entries = lines.filter(|line| !line.starts_with('#'));
-    entries.map(|line| line.split_once(' ').expect("a bug and a test"))
+    entries.map(|line| {
+        let mut words = line.split(' ');
+        let (bug, test) = words.next().zip(words.next()).expect("a bug and a test");
+        (bug, IsolationTest(test, words.next()))
+    })
 }
 
 /// Tries the bugs that `selection` names, and prints the results as a Markdown table.
@@ -517,7 +524,7 @@ pub fn print_table(selection: &str) {
         let started = now_ms();
         let mut caught = None;
         let known = known_isolation_tests().filter(|(name, _)| *name == bug.name());
-        let candidates = known.map(|(_, test)| IsolationTest(test));
+        let candidates = known.map(|(_, detector)| detector);
         for detector in candidates
             .chain(detectors(bug).iter().copied())
             .filter(is_wanted)
@@ -649,7 +656,7 @@ impl TrialRunner {
         let by = match detector {
             Tests(filter) => format!("`{filter}`"),
             Scenario(filter) => format!("simulator, `{filter}`"),
-            IsolationTest(_) | Isolation => "isolation check".to_owned(),
+            IsolationTest(..) | Isolation => "isolation check".to_owned(),
             Simulator(seeds, seconds) => format!("simulator, seeds 1–{seeds}, {seconds} s"),
             Harness(_, nemeses) => format!("harness, {nemeses}"),
         };
@@ -687,7 +694,11 @@ impl TrialRunner {
                 let mut command = Command::new(self.simulator());
                 Self::run_tests(command.args([filter, "--include-ignored"]), bug)
             }
-            IsolationTest(name) => Self::run_tests(self.isolation().args([name, "--exact"]), bug),
+            IsolationTest(name, seed) => {
+                let mut command = self.isolation();
+                command.envs(seed.map(|seed| ("ISOLATION_SEED", seed)));
+                Self::run_tests(command.args([name, "--exact"]), bug)
+            }
             Isolation => Self::run_tests(self.isolation().env("ISOLATION_SEEDS", "2000"), bug),
             Simulator(seeds, seconds) => self.simulate(seeds, seconds, bug),
             Harness(seconds, nemeses) => run_harness(seconds, nemeses, seed, bug),
@@ -892,7 +903,10 @@ fn truncate(line: &str) -> String {
 #[test]
 fn known_isolation_tests_and_their_bugs_exist() {
     let source = include_str!("../isolation/main.rs");
-    for (name, test) in known_isolation_tests() {
+    for (name, detector) in known_isolation_tests() {
+        let IsolationTest(test, _) = detector else {
+            panic!("{detector:?}");
+        };
         assert!(Bug::ALL.iter().any(|bug| bug.name() == name), "{name}");
         assert!(source.contains(&format!("fn {test}()")), "{test}");
     }
