@@ -131,7 +131,7 @@ impl Flows {
         woken_by: Option<GateId>,
         now: Duration,
     ) -> Option<Gate> {
-        self.gates.watch_takeover(key, &next, &self.limits, now);
+        self.watch_takeover(key, &next, now);
 
         let handover = self.handover_gate(key, next, now);
         let giver = handover.and_then(|gate| self.giver_at(gate.id));

@@ -3,6 +3,7 @@
 
 mod quota;
 mod results;
+mod takeover;
 
 pub(super) use results::Circumstances;
 
@@ -24,7 +25,7 @@ use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::trials::Trials;
 use super::turns::{TurnRecord, Turns};
 use super::wait_limit::{Guest, KeyLatency, UsualLatency, WaitLimit, Witnesses};
-use super::{AttemptRef, FlowKey, FlowLimits};
+use super::{FlowKey, FlowLimits};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
 
@@ -352,34 +353,6 @@ impl Gates {
                     .last_success
                     .is_some_and(|success| now < success.ended + PROGRESS_WINDOW)
         })
-    }
-
-    /// Tells a flow's scopes about its next attempt if that is a last retry, which they may have inherited.
-    pub fn watch_takeover(
-        &mut self,
-        key: &FlowKey,
-        next: &AttemptRef,
-        limits: &FlowLimits,
-        now: Duration,
-    ) {
-        if key.kind != AttemptKind::LastRetry
-            || limits.breaker.percent == 0
-            || bugs::on(Bug::InheritedRetriesRush)
-        {
-            return;
-        }
-
-        for id in key.scopes() {
-            let controller = &mut self.scope_mut(key, *id).controller;
-            controller.on_queued_last_retry(next, *id == key.origin(), now);
-        }
-    }
-
-    /// Returns whether the flow has last retries whose failures the scope has not seen.
-    fn is_taking_over(&self, key: &FlowKey, scope: ScopeId) -> bool {
-        let scope = self.scopes.get(&scope);
-        key.kind == AttemptKind::LastRetry
-            && scope.is_some_and(|scope| scope.controller.breaker.is_taking_over())
     }
 
     /// Returns whether a circuit breaker holds the flow because it has opened.

@@ -174,8 +174,13 @@ fn inherited_last_retries_start_once_another_attempt_has_reached_their_origin() 
 
 #[test]
 fn last_retries_are_inherited_if_they_arrive_a_second_late_while_their_path_is_failing() {
-    let started = |results: &[TargetFeedback], lateness| {
+    let started = |results: &[TargetFeedback], lateness, was_paused: bool| {
         let mut flows = flows(64, 4_096, 1_000);
+        if was_paused {
+            set_paused(&mut flows, &BTreeSet::from(["shop".into()]));
+            set_paused(&mut flows, &BTreeSet::new());
+        }
+
         for feedback in results {
             assert!(flows.push(&key("shop", "t"), reference(0)));
             let (first, _, permit) = flows.dequeue(NOW.1).unwrap();
@@ -193,10 +198,15 @@ fn last_retries_are_inherited_if_they_arrive_a_second_late_while_their_path_is_f
         dequeue_all(&mut flows).len()
     };
 
-    assert_eq!(started(&[FAILURE], 1_000), 1);
-    assert_eq!(started(&[FAILURE], 999), 8);
-    assert_eq!(started(&[SUCCESS, FAILURE, FAILURE, FAILURE], 1_000), 1);
-    assert_eq!(started(&[SUCCESS, FAILURE, FAILURE], 1_000), 8);
+    let outage = [SUCCESS, FAILURE, FAILURE, FAILURE];
+    assert_eq!(started(&[FAILURE], 1_000, false), 1);
+    assert_eq!(started(&[FAILURE], 999, false), 8);
+    assert_eq!(started(&outage, 1_000, false), 1);
+    assert_eq!(started(&outage[..3], 1_000, false), 8);
+
+    // A pause explains the delay, unless nothing has succeeded on this node.
+    assert_eq!(started(&outage, 1_000, true), 8);
+    assert_eq!(started(&[FAILURE], 1_000, true), 1);
 }
 
 #[test]
